@@ -6,12 +6,12 @@ META = pyproject.toml setup.py
 # Extra arguments for the program: make unit ARGS="-k claim -x"
 ARGS =
 
-.PHONY: help test check demo build unit contract model soak sanitize bench lint docs clean
+.PHONY: help test check demo build unit contract model soak sanitize bench bench-short bench-against lint docs clean
 
 help:
 	@echo 'make demo       20,000 messages through the queue, with a worker killed on the way'
-	@echo 'make test       all that must pass: wheel, checks, all tests'
-	@echo 'make check      lint, types, and the tests that find most mistakes, in under 90 seconds'
+	@echo 'make test       all that must pass: wheel, checks, tests; RQFAST_ALL_TESTS=1 adds all combinations'
+	@echo 'make check      lint, types, and the tests that find most mistakes, without a server'
 	@echo 'make build      development environment in $(VENV), extension built in place'
 	@echo 'make unit       tests without a server'
 	@echo 'make contract   the rules of the queue on each engine; rqlited from PATH or RQFAST_RQLITED'
@@ -19,6 +19,8 @@ help:
 	@echo 'make soak       30 minutes of load while nodes, network and processes fail; ARGS="--minutes 5"'
 	@echo 'make sanitize   tests of the core built with -fsanitize=address,undefined (gcc or clang on Linux)'
 	@echo 'make bench      all measurements, and docs/benchmarks.md from them; ARGS="--nodes 1": one node only'
+	@echo 'make bench-short    rqfast against the pure-Python transport, in about two minutes'
+	@echo 'make bench-against  the working tree against an older commit: COMMIT=main'
 	@echo 'make lint       ruff and mypy'
 	@echo 'make docs       the pages, built into build/site; a warning fails it'
 	@echo 'make clean      removes what was built; $(VENV) stays'
@@ -57,11 +59,19 @@ soak: build
 sanitize: $(VENV)/.rqfast-dev
 	@PYTHON=$(BIN)/python bash .ci/sanitize $(ARGS)
 
-# Run all benchmarks, then write docs/benchmarks.md from the results.
+BENCH = $(BIN)/python -m pytest -p no:cacheprovider
+COMMIT = HEAD
+
+# Status 1 means that some benchmarks failed. The page then names them, and shows the others.
 bench: build
-	@mkdir -p build
-	@$(BIN)/python -m pytest bench -p no:cacheprovider --benchmark-json=build/bench.json $(ARGS)
-	@$(BIN)/python -m bench.render build/bench.json docs/benchmarks.md
+	@$(BENCH) bench -v --results=build/bench.json $(ARGS); status=$$?; \
+	if [ $$status -le 1 ]; then $(BIN)/python -m bench.render build/bench.json || exit; fi; exit $$status
+
+bench-short: build
+	@$(BENCH) bench/test_programs.py -v -k 1-node --rounds 2 $(ARGS)
+
+bench-against: build
+	@$(BENCH) bench/test_programs.py bench/test_fleet.py -v -k 'not 4KB' --against=$(COMMIT) $(ARGS)
 
 lint: $(VENV)/.rqfast-dev
 	@$(BIN)/ruff check .

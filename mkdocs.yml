@@ -12,7 +12,6 @@ theme:
   features:
     - content.code.copy
     - navigation.footer
-    - navigation.indexes
     - navigation.sections
     - navigation.top
     - search.highlight
@@ -80,9 +79,8 @@ validation:
   anchors: warn
 
 nav:
-  - Home: index.md
   - Start:
-      - Start in five minutes: start.md
+      - Start in five minutes: index.md
       - Tutorial: tutorial.md
       - When to use rqfast: when.md
   - Guide:
@@ -95,14 +93,18 @@ nav:
       - Django tasks: django.md
       - FastAPI: fastapi.md
       - taskiq: taskiq.md
+      - Development server: dev-server.md
       - Recipes: recipes.md
   - Guarantees:
       - Guarantees: guarantees.md
-      - Limits: limits.md
+      - Sizes and timeouts: limits.md
+      - SQLite files: sqlite-files.md
       - Security: security.md
       - Benchmarks: benchmarks.md
   - Operating:
       - Operating: operating.md
+      - Deploying: deploying.md
+      - Upgrading: upgrading.md
       - Many processes: hub.md
       - Web page: web.md
       - Monitoring: monitoring.md
@@ -122,8 +124,7 @@ nav:
       - Inbox: reference/inbox.md
       - Testing and web frameworks: reference/testing.md
       - Metrics and tracing: reference/observe.md
-      - Web page: reference/web.md
-      - Django tasks: reference/django.md
-      - taskiq: reference/taskiq.md
       - Changelog: changelog.md
-  - Design: design.md
+  - For maintainers:
+      - Design: design.md
+      - Tests of the promises: proofs.md

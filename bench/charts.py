@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from statistics import median
 from typing import Any
 
 import matplotlib
@@ -31,21 +30,6 @@ def curves(path: Path, title: str, x: str, y: str, data: Mapping[str, Curve], sc
     axes.set(title=title, xlabel=x, ylabel=y, xscale="log", yscale="log")
     axes.grid(True, which="major", alpha=0.3)
     axes.legend(frameon=False)
-    save(figure, path)
-
-
-def bars(path: Path, title: str, y: str, data: Mapping[str, list[float]]) -> None:
-    """Draw each median as a bar, with its spread."""
-    figure, axes = plt.subplots(figsize=(7, 0.6 + 0.5 * len(data)))
-    names = list(data)[::-1]
-    middles = [median(data[name]) for name in names]
-    spread = [
-        [value - min(data[name]) for name, value in zip(names, middles, strict=True)],
-        [max(data[name]) - value for name, value in zip(names, middles, strict=True)],
-    ]
-    axes.barh(names, middles, xerr=spread, color=COLOURS["rqfast"], ecolor="#444444", height=0.55)
-    axes.set(title=title, xlabel=y, xscale="log")
-    axes.grid(True, axis="x", alpha=0.3)
     save(figure, path)
 
 

@@ -70,9 +70,12 @@ class Template:
         self.lane = Lane(texts)
         self._program: list[list[Any]] = orjson.loads(self.lane.request([publish_of("G", "E")]).body)
         self._number = 0
-        self._rows = self._places('[["G","\\"E\\""]]')
-        self._groups = self._places('[["G",0]]')
+        self._rows = self._places('{"G":"\\"E\\""}')
+        self._groups = self._places('{"G":0}')
         assert self._rows, "the core's rows have another form now: put it here as well"
+        # orjson cannot repeat a key, and joining texts would cost this client more than a list of rows.
+        for at, _ in self._rows:
+            self._program[at][0] = self._program[at][0].replace("key, value", "value->>0, value->>1")
 
     def _places(self, value: str) -> list[tuple[int, int]]:
         return [
@@ -90,7 +93,7 @@ class Template:
         text = orjson.dumps(rows).decode()
         for at, place in self._rows:
             self._program[at][place] = text
-        groups = orjson.dumps([(group, 0) for group in dict.fromkeys(group for group, _ in rows)]).decode()
+        groups = orjson.dumps({group: 0 for group, _ in rows}).decode()
         for at, place in self._groups:
             self._program[at][place] = groups
         return orjson.dumps(self._program)

@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any
 
-from .measure import Cost
+from .measure import Cost, quantile
 from .report import Report, Row, costs_of
 from .servers import Server
 
 RQFAST = "rqfast"
+LEGACY = "pure-Python transport"
 PER_SECOND = "/s"
+# The unit of each figure, and its value in a round.
+FIGURES: dict[str, tuple[str, Callable[[Cost], float | None]]] = {
+    "rate": (PER_SECOND, lambda cost: cost.rate),
+    "server CPU": ("µs", lambda cost: cost.each(cost.server_cpu, 1e6)),
+    "client CPU": ("µs", lambda cost: cost.each(cost.cpu, 1e6)),
+    "median of a call": ("ms", lambda cost: quantile(cost.latencies, 0.5) * 1e3),
+    "99th percentile of a call": ("ms", lambda cost: quantile(cost.latencies, 0.99) * 1e3),
+}
 
 Sides = dict[str, Callable[[], Cost]]
 
@@ -47,6 +57,65 @@ def add_rates(
         report.add(benchmark, row)
 
 
-def cpu_of(costs: dict[str, list[Cost]]) -> dict[str, list[float]]:
-    """Return each side's client CPU per message in us, by round."""
-    return {side: [cost.cpu / cost.messages * 1e6 for cost in found] for side, found in costs.items()}
+class Comparison:
+    """Several sides that take turns, and the rows about them. A side that fails loses only its own rows."""
+
+    def __init__(self, benchmark: Any, report: Report, server: Server, rounds: int) -> None:
+        self._benchmark, self._report, self._server, self._rounds = benchmark, report, server, rounds
+        self._costs: dict[str, list[Cost]] = {}
+
+    @contextmanager
+    def of(self, sides: Mapping[str, Callable[[], Cost]]) -> Iterator[None]:
+        """Run all rounds, let the block add rows, and then raise the errors of the sides."""
+        self._costs = {name: [] for name in sides}
+        errors = []
+
+        def run() -> None:
+            for number in range(self._rounds):
+                for name in list(self._costs)[:: -1 if number % 2 else 1]:
+                    try:
+                        self._costs[name].append(sides[name]())
+                    except Exception as error:
+                        error.add_note(f"side: {name}")
+                        errors.append(error)
+                        del self._costs[name]
+
+        self._benchmark.pedantic(run, rounds=1)
+        yield
+        if errors:
+            raise ExceptionGroup("some sides failed", errors)
+
+    def add(
+        self,
+        group: str,
+        what: str,
+        ours: str,
+        theirs: str,
+        against: str,
+        goal: float | None = None,
+        figure: str = "rate",
+    ) -> None:
+        """Add a row if the figure was measured for both sides."""
+        values = self._values(ours, figure), self._values(theirs, figure)
+        if all(values):
+            is_cost = figure != "rate"
+            what = f"{what}: {figure}" if is_cost else what
+            row = Row(group, self._server.name, what, against, FIGURES[figure][0], *values, goal, is_cost)
+            self._report.add(self._benchmark, row)
+
+    def add_older(self, what: str, ours: str, theirs: str, commit: str) -> None:
+        """Add the rows against an older commit."""
+        for figure in ("rate", "server CPU", "client CPU"):
+            self.add("older", what, ours, theirs, commit, figure=figure)
+
+    def add_program(self, what: str, side: str, goal: float | None = None) -> None:
+        """Add a row to the table of ordinary programs."""
+        if ours := self._values(side, "rate"):
+            theirs = self._values(LEGACY, "rate")
+            against, goal = (LEGACY, goal) if theirs else ("", None)
+            row = Row("programs", self._server.name, what, against, PER_SECOND, ours, theirs, goal)
+            row.extra = costs_of(self._costs)[side]
+            self._report.add(self._benchmark, row)
+
+    def _values(self, side: str, figure: str) -> list[float]:
+        return [value for value in map(FIGURES[figure][1], self._costs.get(side, [])) if value is not None]

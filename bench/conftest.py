@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import os
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -10,30 +13,60 @@ import pytest
 from tests.cluster import find_rqlited
 
 from .best import Best
+from .compare import Comparison
 from .machine import describe, pin_clients, syncs_per_second
+from .older import Older, build
 from .report import Report
-from .servers import Server, running
+from .results import Results
+from .servers import CurrentServer, Server
 from .sizes import FULL, NORMAL, QUICK, Sizes
 
+# The places by their number of nodes, in the order in which they run.
+NAMES = {1: "1-node", 3: "3-nodes", 0: "file"}
+MARKS = (
+    "full(*nodes): runs only with --full. With numbers of nodes, this holds only there. 0 is the SQLite file",
+    "only(*nodes): never runs in other places",
+    "own_server: gets a new server that nobody uses afterwards, and runs at the end",
+)
+
 _report = Report()
+_results = Results()
+_server = CurrentServer()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Options of `pytest bench/`."""
     group = parser.getgroup("rqfast bench")
-    group.addoption("--full", action="store_true", help="publish_many of 1,000,000 messages, idle for 60 s")
+    group.addoption("--full", action="store_true", help="add the long sweeps, and use more messages and rounds")
     group.addoption("--quick", action="store_true", help="tiny sizes: shows that the suite works, measures nothing")
-    group.addoption("--nodes", default="1,3", help="sizes of clusters to measure on: 1, 3 or 1,3 (default)")
-    group.addoption("--rounds", type=int, default=0, help="rounds of each comparison (default: 5 on 1 node, 3 on 3)")
+    group.addoption("--nodes", default="1,3", choices=["1", "3", "1,3"], help="sizes of the clusters to measure on")
+    group.addoption("--rounds", type=int, default=0, help="rounds of each comparison (default: 3 on 1 node, else 2)")
+    group.addoption("--against", metavar="COMMIT", help="also run the main programs on this commit, in turns")
+    group.addoption("--results", type=Path, metavar="FILE", help="save the results after each benchmark")
+    group.addoption("--resume", action="store_true", help="run only what is missing or has failed in --results")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Pin this process. Its threads and child processes inherit that."""
-    _report.machine = describe(find_rqlited())
+    for mark in MARKS:
+        config.addinivalue_line("markers", mark)
+    # These would send the programs to a hub or a queue of the user.
+    for name in ("RQFAST_HUB", "RQFAST_QUEUE"):
+        os.environ.pop(name, None)
+    option = config.option
+    # The table of pytest-benchmark would time whole rounds with their set-up.
+    option.benchmark_quiet = not option.full
+    if option.against:
+        build(option.against)
+    _results.machine = describe(find_rqlited())
+    everything = [Path(name).resolve() for name in config.args] == [Path(__file__).parent.resolve()]
+    _results.whole = everything and not (option.quick or option.keyword or option.markexpr) and bool(find_rqlited())
+    if option.resume:
+        if option.results is None or not option.results.exists():
+            raise pytest.UsageError("--resume needs the file of an earlier run in --results")
+        _results.resume(option.results, quick=option.quick)
+    _report.machine = _results.machine
     pin_clients()
-
-
-NAMES = {0: "file", 1: "1-node"}
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -44,15 +77,66 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
             nodes = [1]
         if getattr(metafunc.module, "ON_FILES_TOO", False):
             nodes.append(0)
-        metafunc.parametrize("server", nodes, ids=[NAMES.get(n, f"{n}-nodes") for n in nodes], indirect=True)
+        metafunc.parametrize("server", nodes, ids=[NAMES[n] for n in nodes], indirect=True)
 
 
-@pytest.fixture(scope="session", name="server")
-def _server(request: pytest.FixtureRequest) -> Iterator[Server]:
-    with running(request.param) as server:
-        syncs = syncs_per_second(server.folder)
-        _report.disks[f"disk, {server.name}"] = f"{syncs:,.0f} fdatasync/s of 4 KiB where its data lies"
-        yield server
+def nodes_of(item: Any) -> int:
+    """Return the number of nodes that a benchmark runs on."""
+    return int(item.callspec.params.get("server", 0)) if hasattr(item, "callspec") else 0
+
+
+def is_wanted(item: pytest.Item) -> bool:
+    """Return whether its marks and the options let a benchmark run."""
+    nodes = nodes_of(item)
+    if _results.has(item.nodeid) or any(nodes not in mark.args for mark in item.iter_markers("only")):
+        return False
+    return item.config.option.full or all(mark.args and nodes not in mark.args for mark in item.iter_markers("full"))
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Sort by place, so that each server starts once. The ordinary programs get it first, while it is new."""
+
+    def order(item: pytest.Item) -> tuple[bool, int, bool]:
+        last = item.get_closest_marker("own_server") is not None
+        return last, list(NAMES).index(nodes_of(item)), item.path.name != "test_programs.py"
+
+    config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
+    items[:] = sorted(filter(is_wanted, items), key=order)
+    _results.expect(item.nodeid for item in items)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Save the results so far. After a failure, replace the server, because it may be the cause."""
+    result = yield
+    if result.when == "call" or (result.when == "setup" and not result.passed):
+        benchmark = getattr(item, "funcargs", {}).get("benchmark")
+        _results.record(item.nodeid, result.outcome, {} if benchmark is None else benchmark.extra_info)
+        if item.config.option.results:
+            _results.save(item.config.option.results)
+    if result.failed:
+        _server.close()
+    return result
+
+
+@pytest.fixture(scope="session")
+def current_server() -> Iterator[CurrentServer]:
+    """The one server that runs at a time."""
+    with closing(_server):
+        yield _server
+
+
+@pytest.fixture
+def server(request: pytest.FixtureRequest, current_server: CurrentServer) -> Server:
+    """An empty database."""
+    if request.node.get_closest_marker("own_server"):
+        current_server.close()
+    server = current_server.with_nodes(request.param)
+    server.drop(None)
+    if "disk" not in _report.machine:
+        _report.machine["disk"] = f"{syncs_per_second(server.folder):,.0f} fdatasync/s of 4 KiB"
+    return server
 
 
 @pytest.fixture
@@ -64,18 +148,29 @@ def sizes(request: pytest.FixtureRequest) -> Sizes:
 
 
 @pytest.fixture
-def rounds(request: pytest.FixtureRequest) -> int:
+def rounds(request: pytest.FixtureRequest, sizes: Sizes) -> int:
     """The number of rounds."""
-    server = request.node.callspec.params.get("server", 1) if hasattr(request.node, "callspec") else 1
-    if request.config.getoption("quick"):
-        return 1
-    return int(request.config.getoption("rounds")) or (5 if server == 1 else 3)
+    return int(request.config.getoption("rounds")) or sizes.rounds[nodes_of(request.node) != 1]
+
+
+@pytest.fixture
+def older(request: pytest.FixtureRequest, server: Server) -> Older | None:
+    """The commit of `--against`. A whole normal run compares it only on rqlite."""
+    option = request.config.option
+    wanted = server.nodes or option.full or not _results.whole
+    return build(option.against) if option.against and wanted else None
 
 
 @pytest.fixture
 def report() -> Report:
     """The shared report."""
     return _report
+
+
+@pytest.fixture
+def comparison(benchmark: Any, server: Server, rounds: int) -> Comparison:
+    """A comparison on this server."""
+    return Comparison(benchmark, _report, server, rounds)
 
 
 @pytest.fixture(scope="session")
@@ -86,20 +181,10 @@ def best() -> Best:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Drop a benchmark that Ctrl-C has interrupted. pytest-benchmark could not save the others with it."""
+    """Drop a benchmark that Ctrl-C has interrupted. pytest-benchmark could not finish with it."""
     found = getattr(session.config, "_benchmarksession", None)
     if found is not None:
         found.benchmarks = [benchmark for benchmark in found.benchmarks if benchmark]
-
-
-def pytest_benchmark_update_machine_info(config: pytest.Config, machine_info: dict[str, Any]) -> None:
-    """Add the machine."""
-    machine_info["rqfast bench"] = _report.machine
-
-
-def pytest_benchmark_update_json(config: pytest.Config, benchmarks: Any, output_json: dict[str, Any]) -> None:
-    """Add the disks, measured later."""
-    output_json["machine_info"]["rqfast bench"] |= _report.disks
 
 
 def pytest_report_header(config: pytest.Config) -> str:
@@ -109,5 +194,5 @@ def pytest_report_header(config: pytest.Config) -> str:
 
 def pytest_terminal_summary() -> None:
     """Print the report."""
-    if _report.rows:
-        _report.print()
+    if rows := _results.rows():
+        _report.print(rows)

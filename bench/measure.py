@@ -13,16 +13,17 @@ from .servers import Server
 
 @dataclass
 class Cost:
-    """The totals of one round. `requests` is -1 if the server does not count them.
+    """The totals of one round. What was not measured is None.
 
     `how` names the chosen setting, such as the number of callers. `latencies` are those of some calls, in seconds.
     """
 
     messages: int
     seconds: float = 0.0
-    cpu: float = 0.0
-    entries: int = 0
-    requests: int = 0
+    cpu: float | None = None
+    server_cpu: float | None = None
+    entries: int | None = None
+    requests: int | None = None
     how: str = ""
     latencies: list[float] = field(default_factory=list)
 
@@ -30,6 +31,10 @@ class Cost:
     def rate(self) -> float:
         """Messages per second."""
         return self.messages / self.seconds
+
+    def each(self, total: float | None, scale: float = 1.0) -> float | None:
+        """Return one message's share of a total."""
+        return None if total is None else total / self.messages * scale
 
 
 _elapsed = 0.0
@@ -45,15 +50,17 @@ def measured(server: Server, messages: int, how: str = "") -> Iterator[Cost]:
     """Measure the body. Reading the server's counters is not timed."""
     cost = Cost(messages, how=how)
     global _elapsed
-    before = server.counters()
+    before, server_cpu = server.counters(), server.cpu()
     start, cpu = time.perf_counter(), time.process_time()
     yield cost
     cost.seconds = time.perf_counter() - start
     cost.cpu = time.process_time() - cpu
     _elapsed += cost.seconds
+    if server_cpu is not None and (now := server.cpu()) is not None:
+        cost.server_cpu = now - server_cpu
     after = server.counters()
-    cost.entries = after.entries - before.entries
-    cost.requests = -1 if after.requests < 0 else after.requests - before.requests
+    cost.entries = None if after.entries < 0 else after.entries - before.entries
+    cost.requests = None if after.requests < 0 else after.requests - before.requests
 
 
 @dataclass(frozen=True)

@@ -39,6 +39,7 @@ def _run(server: Server, callers: int, messages: int, task: Task) -> Cost:
 
 def _check_entries(cost: Cost, each: int) -> None:
     """Round, because Raft adds a few entries of its own, as in elections."""
+    assert cost.entries is not None
     found = cost.entries / cost.messages
     assert round(found, 1) == each, f"httpx wrote {found:.2f} Raft entries a message, not {each}: no honest baseline"
 

@@ -43,7 +43,7 @@ MAX_ROWS, MAX_BYTES = 1 << 20, 1 << 26
 def texts_of(queue: str | None) -> StatementTexts:
     """Return the statements of a queue."""
     statements = Statements(queue)
-    return StatementTexts(statements.queue, True, statements.operate)
+    return StatementTexts(statements.queue, True, statements.operate, statements.operations)
 
 
 def publish_of(group: str, event: Any) -> Operation:

@@ -1,189 +1,140 @@
-"""Write docs/benchmarks.md and its charts: `python -m bench.render RESULTS.json docs/benchmarks.md`."""
+"""Write docs/benchmarks.md and the README's table: `python -m bench.render RESULTS.json`.
+
+A quick run, or one of only some benchmarks, writes both to build/preview instead.
+"""
 
 from __future__ import annotations
 
-import json
+import argparse
 import re
-import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any
+from statistics import median
 
-from . import charts
+from .report import Row, digits
+from .results import Results
 
+ROOT = Path(__file__).parents[1]
+START, END = "<!-- make bench writes this table -->", "<!-- end of the table -->"
+PLACES = ("SQLite file", "1 node", "3 nodes", "dev server")
 GROUPS = {
-    "publish": "Publish",
-    "claim+ack": "Claim and acknowledge",
-    "fleet": "Many processes, with and without a hub",
+    "peers": "Other queues",
+    "older": "Against an older commit",
+    "fleet": "Many processes",
+    "subscriptions": "Workers",
+    "runs": "One busy group",
     "own statements": "Calls with your own SQL",
     "limits": "Limits for all workers together",
-    "runs": "One busy group",
-    "harel": "harel on rqfast",
+    "scale": "Prefixes and limits in a large queue",
+    "import": "Publishing a file",
+    "embedded": "A SQLite file",
     "latency": "Latency of a single call",
+    "core": "Client CPU",
+    "sizing": "Disk, memory and failover",
+    "publish": "Publish against the server's ceiling",
+    "claim+ack": "Claim and acknowledge against the server's ceiling",
+    "harel": "harel on rqfast",
     "depth": "Depth of the queue",
     "parked": "Behind groups that cannot be claimed",
     "idle": "Idle",
-    "embedded": "Embedded SQLite",
-    "subscriptions": "Subscriptions",
-    "core": "Client CPU",
 }
-INTRODUCTION = """# Benchmarks
-
-Written by `make bench`, not by hand. The table below names the version of rqfast that was measured.
-
-- *rqfast* is what `connect` and `connect_async` return, with the default options. Each worker has its own id.
-- *httpx* is the pure-Python transport that rqfast replaces (`bench/reference`). It has a pool of 256 connections. The
-  table shows its best result with 1, 8, 64 and 256 callers. It gets fewer messages, because it slows down with more.
-- *bare* (`bench/bare.py`) sends the same statements as rqfast over aiohttp and orjson, but one call per request. The
-  table shows the better result of 64 and 128 calls in flight.
-- *raw* (`bench/raw.py`) shows how fast the server can run these statements. It sends ready-made requests over plain
-  sockets.
-- All of them take turns on the same server, in several rounds. A figure is the median of the rounds. ± is half of the
-  distance between the fastest and the slowest round. If two ranges overlap, there is no clear difference.
-- A run fails if a message is lost, delivered twice or out of order. (The order is not checked for *bare*, because it
-  does not keep it.)
-- Compare ratios, not absolute figures. The time of a commit depends on the disk.
-"""
-LIMITS = """## What limits the speed
-
-Profiles of one node and of a SQLite file show why some goals are missed:
-
-- **64 workers** wait for the same requests: one with all claims, then one with all acks. The client and the server take
-  turns, and together keep one core busy. rqlite needs about 1 ms for each request, and compiles its statements every
-  time. With `ack_soon=True`, acks and claims share a request.
-- **1,024 workers** keep the server busy. rqfast sends one request for about 200 messages, *raw* one for 500 to 2,000.
-  So the server needs more time for each message.
-- **One call at a time in a SQLite file:** `claim(ack=lease)` writes 7 pages, because it updates the indexes that keep
-  the order and the leases. huey deletes a message when a worker takes it, and writes 2 or 3. `claim_ahead=32` shares
-  the writes. `publish` writes as many pages as litequeue, but needs about 0.08 ms more processor time. The
-  faster the disk, the more this counts.
-
-These figures are from a shared machine, whose speed varies by a factor of two and more. They do not show how rqfast
-behaves on separate servers, on a real network, or with more than two cores.
-"""
-SIDES = ("rqfast", "bare", "httpx", "raw")
+NOTES = {
+    "peers": "Every queue syncs a message to disk before it confirms it. The other servers always run alone, also "
+    "against three nodes.\n[The run](#the-run) lists their versions and settings, and what they lack.",
+    "latency": "The *bare* client (`bench/bare.py`) sends rqfast's statements over aiohttp, one call per request.",
+    "core": "The *floor* is what the event loop needs to await a future. The *coalescer* (`bench/coalescer.py`) "
+    "batches publishes,\nwithout checks, retries or timeouts.",
+    "publish": "*raw* (`bench/raw.py`) sends ready-made requests over plain sockets. *httpx* is the pure-Python "
+    "transport with tasks.",
+}
+# The axes of each kind of chart, and the factor for its values.
+CHARTS = {
+    "throughput": ("calls in flight", "messages per second", 1.0),
+    "claim_seconds": ("messages in the queue", "median time of a claim, ms", 1e3),
+}
 
 
-def main(results: Path, document: Path) -> None:
-    """Write the document, and its charts in a folder next to it."""
-    data = json.loads(results.read_text(encoding="utf-8"))
-    folder = document.parent / document.stem
+def write(results: Results, root: Path) -> None:
+    """Write the page, its charts and the README below `root`."""
+    folder = root / "docs" / "benchmarks"
     folder.mkdir(parents=True, exist_ok=True)
     for old in folder.glob("*.svg"):
         old.unlink()
-    found = data["benchmarks"]
-    lines = [INTRODUCTION, "## The machine", "", *machine(data["machine_info"]["rqfast bench"]), ""]
-    rows = [row for benchmark in found for row in benchmark["extra_info"].get("rows", [])]
-    for group, title in GROUPS.items():
-        of_group = [row for row in rows if row["group"] == group]
-        pictures = [*draw(group, found, folder, document.stem)]
-        if group == "core":
-            pictures += draw_cpu(found, folder, document.stem)
-        if of_group or pictures:
-            lines += [f"## {title}", "", *tables(of_group), *pictures]
-    lines += ["## What a message costs", "", *costs(found), "", LIMITS]
-    document.write_text("\n".join(lines).rstrip() + "\n", encoding="utf-8")
+    first = summary([row for row in results.rows() if row.group == "programs"])
+    template = Path(__file__).with_name("page.md").read_text(encoding="utf-8")
+    page = template.format(summary=first, sections="\n\n".join(filter(None, sections(results, folder))))
+    folder.with_suffix(".md").write_text(page, encoding="utf-8")
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    readme = f"{readme[: readme.index(START)]}{START}\n\n{first}\n\n{readme[readme.index(END) :]}"
+    (root / "README.md").write_text(readme, encoding="utf-8")
 
 
-def machine(info: dict[str, str]) -> list[str]:
-    """Describe the machine and all versions."""
-    return [*table(["", ""], ([name, value] for name, value in info.items()))]
-
-
-def tables(rows: list[dict[str, Any]]) -> Iterator[str]:
-    """One table per server."""
-    heading = ["work", "against", "rqfast", "other side", "ratio", "goal", "reached"]
-    for server in dict.fromkeys(row["server"] for row in rows):
-        yield f"### {server}"
-        yield ""
-        yield from table(heading, (row["cells"] for row in rows if row["server"] == server))
-        yield ""
-
-
-def table(heading: list[str], rows: Iterable[list[str]]) -> Iterator[str]:
-    """A Markdown table."""
-    yield "| " + " | ".join(heading) + " |"
-    yield "|" + "---|" * len(heading)
+def summary(rows: list[Row]) -> str:
+    """Return the table of ordinary programs, with a column for each place."""
+    places = [place for place in PLACES if any(row.server == place for row in rows)]
+    cells: dict[str, dict[str, str]] = {}
     for row in rows:
-        yield "| " + " | ".join(cell.replace("|", "\\|") for cell in row) + " |"
+        ratio = "" if row.ratio is None else f" ({digits(row.ratio)}x)"
+        cells.setdefault(row.what, {})[row.server] = digits(float(f"{median(row.ours):.3g}")) + ratio
+    return (
+        "Messages per second, in a file and on rqlite. In brackets is the ratio to the pure-Python transport that "
+        "rqfast replaces,\non the same nodes. Below 1x, rqfast is slower.\n\n"
+    ) + table(["program", *places], ([what, *(of.get(place, "") for place in places)] for what, of in cells.items()))
 
 
-def costs(found: list[dict[str, Any]]) -> Iterator[str]:
-    """Raft entries, requests and CPU per message."""
-    heading = [
-        "work",
-        "side",
-        "setting",
-        "Raft entries",
-        "requests",
-        "client CPU, us",
-        "p50, p99 of a publish or an ack, ms",
-    ]
-
-    def rows() -> Iterator[list[str]]:
-        for benchmark in found:
-            for side, cost in benchmark["extra_info"].get("sides", {}).items():
-                requests = cost["requests_a_message"]
-                latency = f"{cost['p50_ms']:g}, {cost['p99_ms']:g}" if "p50_ms" in cost else ""
-                yield [
-                    benchmark["name"].removeprefix("test_").replace("_", " "),
-                    side,
-                    cost["how"],
-                    f"{cost['raft_entries_a_message']:g}",
-                    "" if requests is None else f"{requests:g}",
-                    f"{cost['client_cpu_us_a_message']:g}",
-                    latency,
-                ]
-
-    yield from table(heading, rows())
+def sections(results: Results, folder: Path) -> Iterator[str]:
+    """Yield the headings, paragraphs and tables after the summary."""
+    rows = results.rows()
+    for group in dict.fromkeys([*GROUPS, *(row.group for row in rows if row.group != "programs")]):
+        if cells := [[row.server, *row.cells()[:5]] for row in rows if row.group == group]:
+            yield f"## {GROUPS.get(group, group.capitalize())}"
+            yield NOTES.get(group, "")
+            yield table(["on", "work", "against", "rqfast", "other side", "ratio"], cells)
+            yield from draw(results, group, folder)
+    yield from costs([row for row in rows if row.group == "programs" and row.server == "1 node"])
+    yield "## The run"
+    missing = [[f"`{name}`", data["outcome"]] for name, data in results.benchmarks.items() if not results.has(name)]
+    # Without "::", the tests of the docs do not look for these names in tests/.
+    yield table(["", ""], [*map(list, results.machine.items()), *missing]).replace("::", " ")
 
 
-def draw(group: str, found: list[dict[str, Any]], folder: Path, link: str) -> Iterator[str]:
-    """Draw a group's charts and yield their Markdown."""
-    for benchmark in found:
-        if benchmark["group"] != group:
-            continue
-        extra, place = benchmark["extra_info"], server_of(benchmark)
-        for key, draw_one in (("throughput", throughput), ("claim_seconds", depth)):
-            if key in extra:
-                file = f"{re.sub('[^a-z]+', '-', group)}-{place.replace(' ', '-')}.svg"
-                title = draw_one(folder / file, extra[key], group, place)
-                yield from (f"![{title}]({link}/{file})", "")
+def costs(rows: list[Row]) -> Iterator[str]:
+    """Yield the costs of the programs for which all of them were measured."""
+    columns = {
+        "raft_entries_a_message": "Raft entries",
+        "requests_a_message": "requests",
+        "client_cpu_us_a_message": "client CPU, µs",
+        "server_cpu_us_a_message": "server CPU, µs",
+    }
+    if measured := [row for row in rows if all(row.extra[key] is not None for key in columns)]:
+        yield "## What a message costs on one node"
+        cells = ([row.what, *(digits(row.extra[key]) for key in columns)] for row in measured)
+        yield table(["program", *columns.values()], cells)
 
 
-def server_of(benchmark: dict[str, Any]) -> str:
-    """The server's name."""
-    for row in benchmark["extra_info"].get("rows", []):
-        return str(row["server"])
-    return "server"
+def table(heading: list[str], rows: Iterable[list[str]]) -> str:
+    """Return a Markdown table."""
+    first, *rest = ("| " + " | ".join(cell.replace("|", "\\|") for cell in row) + " |" for row in (heading, *rows))
+    return "\n".join([first, "|" + "---|" * len(heading), *rest])
 
 
-def throughput(path: Path, data: dict[str, dict[str, float]], group: str, place: str) -> str:
-    """Plot the rate against callers."""
-    title = f"{GROUPS[group]}: messages a second against calls in flight, {place}"
-    charts.curves(path, title, "calls in flight", "messages a second", data)
-    return title
+def draw(results: Results, group: str, folder: Path) -> Iterator[str]:
+    """Draw a group's charts and yield their Markdown. Only the sweeps of `--full` have any."""
+    for data in results.benchmarks.values():
+        for key, (x, y, scale) in CHARTS.items():
+            if key in data and data["rows"][0]["group"] == group:
+                from . import charts
 
-
-def depth(path: Path, data: dict[str, dict[str, float]], group: str, place: str) -> str:
-    """Plot claim time against depth."""
-    title = f"Time of a claim against messages in the queue, {place}"
-    charts.curves(path, title, "messages in the queue", "median time of a claim, ms", data, 1e3)
-    return title
-
-
-def draw_cpu(found: list[dict[str, Any]], folder: Path, link: str) -> Iterator[str]:
-    """Draw the CPU per message, one chart per server."""
-    places: dict[str, dict[str, list[float]]] = {}
-    for benchmark in found:
-        places.setdefault(server_of(benchmark), {}).update(benchmark["extra_info"].get("cpu", {}))
-    for place, data in places.items():
-        if data:
-            title = f"Client CPU a message, {place}"
-            file = f"cpu-{place.replace(' ', '-')}.svg"
-            charts.bars(folder / file, title, "us of process time a message (logarithmic)", dict(sorted(data.items())))
-            yield from (f"![{title}]({link}/{file})", "")
+                place = data["rows"][0]["server"]
+                title, file = f"{group}, {place}", re.sub(r"\W+", "-", f"{group} {place}") + ".svg"
+                charts.curves(folder / file, title, x, y, data[key], scale)
+                yield f"![{title}]({folder.name}/{file})"
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), Path(sys.argv[2]))
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("results", type=Path)
+    loaded = Results.load(parser.parse_args().results)
+    target = ROOT if loaded.whole else ROOT / "build" / "preview"
+    write(loaded, target)
+    print(f"Wrote docs/benchmarks.md and README.md in {target}.")

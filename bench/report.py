@@ -11,8 +11,6 @@ from rich.table import Table
 from .measure import Cost, Spread, middle, quantile
 
 NO_DIFFERENCE = "no difference"
-# A larger spread is noise. It proves neither a difference nor its absence.
-STEADY = 0.2
 
 
 @dataclass
@@ -56,12 +54,10 @@ class Row:
 
     @property
     def reached(self) -> bool | None:
-        """Whether the goal is reached, or None without a goal. Even sides with a small spread count as equal."""
+        """Whether the goal is reached, or None without a goal."""
         value = self.ratio if self.theirs else Spread.of(self.ours).median
         if self.goal is None or value is None:
             return None
-        if self.is_even and Spread.of(self.ours).half <= STEADY and Spread.of(self.theirs).half <= STEADY:
-            value = 1.0
         return value <= self.goal if self.at_most else value >= self.goal
 
     def cells(self) -> list[str]:
@@ -74,10 +70,6 @@ class Row:
         verdict = {None: "", True: "yes", False: "no"}[self.reached]
         theirs = spread_text(self.theirs, self.unit) if self.theirs else ""
         return [self.what, self.against, spread_text(self.ours, self.unit), theirs, ratio, goal, verdict]
-
-    def as_json(self) -> dict[str, Any]:
-        """For extra_info."""
-        return asdict(self) | {"ratio": self.ratio, "reached": self.reached, "cells": self.cells()}
 
 
 def digits(value: float) -> str:
@@ -98,23 +90,20 @@ class Report:
     """The rows of a session."""
 
     def __init__(self) -> None:
-        self.rows: list[Row] = []
         self.machine: dict[str, str] = {}
-        self.disks: dict[str, str] = {}
 
     def add(self, benchmark: Any, row: Row) -> None:
-        """Add a row, also to pytest-benchmark's JSON."""
-        self.rows.append(row)
-        benchmark.extra_info.setdefault("rows", []).append(row.as_json())
+        """Add a row to the results of a benchmark."""
+        benchmark.extra_info.setdefault("rows", []).append(asdict(row))
 
-    def print(self) -> None:
+    def print(self, rows: list[Row]) -> None:
         """Print all tables."""
         console = Console(width=160)
-        for name, value in (self.machine | self.disks).items():
+        for name, value in self.machine.items():
             console.print(f"{name:>12}: {value}", highlight=False)
-        for group in dict.fromkeys((row.group, row.server) for row in self.rows):
+        for group in dict.fromkeys((row.group, row.server) for row in rows):
             table = Table("", "against", "rqfast", "other side", "ratio", "goal", "reached", title=", ".join(group))
-            for row in self.rows:
+            for row in rows:
                 if (row.group, row.server) == group:
                     table.add_row(*row.cells())
             console.print(table)
@@ -128,9 +117,10 @@ def costs_of(costs: dict[str, list[Cost]]) -> dict[str, Any]:
         found[side] = {
             "rates": [round(one.rate, 1) for one in rounds],
             "how": cost.how,
-            "raft_entries_a_message": round(cost.entries / cost.messages, 4),
-            "requests_a_message": None if cost.requests < 0 else round(cost.requests / cost.messages, 4),
-            "client_cpu_us_a_message": round(cost.cpu / cost.messages * 1e6, 2),
+            "raft_entries_a_message": cost.each(cost.entries),
+            "requests_a_message": cost.each(cost.requests),
+            "client_cpu_us_a_message": cost.each(cost.cpu, 1e6),
+            "server_cpu_us_a_message": cost.each(cost.server_cpu, 1e6),
         }
         if cost.latencies:
             found[side] |= {f"p{p}_ms": round(quantile(cost.latencies, p / 100) * 1e3, 2) for p in (50, 99)}

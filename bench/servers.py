@@ -8,7 +8,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
@@ -23,7 +23,7 @@ COUNTED = ("executions", "queries", "requests")
 
 
 class Counters(NamedTuple):
-    """A server's totals. `requests` and `reads` are -1 if unknown."""
+    """A server's totals. Each is -1 if unknown."""
 
     entries: int
     requests: int
@@ -35,6 +35,7 @@ class Server:
 
     def __init__(self, name: str, database: Cluster | DevDatabase, folder: Path) -> None:
         self.name, self.database, self.folder = name, database, folder
+        self.nodes = len(database.nodes) if isinstance(database, Cluster) else 1
 
     @property
     def url(self) -> str:
@@ -68,6 +69,13 @@ class Server:
         if isinstance(self.database, Cluster):
             self.database.leader().request("POST", "/snapshot")
 
+    def cpu(self) -> float | None:
+        """Return the processor seconds of all rqlite nodes so far, or None if they are unknown."""
+        if not self.nodes or not isinstance(self.database, Cluster) or sys.platform != "linux":
+            return None
+        stats = [Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split() for node in self.database.nodes]
+        return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+
     def counters(self) -> Counters:
         """Return the leader's counts of Raft entries, requests and reads."""
         if isinstance(self.database, DevDatabase):
@@ -84,6 +92,7 @@ class FileServer(Server):
 
     def __init__(self, folder: Path) -> None:
         self.name, self.folder, self._file = "SQLite file", folder, EmbeddedDatabase(folder / "queue.db")
+        self.nodes = 0
 
     @property
     def url(self) -> str:
@@ -99,8 +108,34 @@ class FileServer(Server):
         self._file.execute(sql, parameters)
 
     def drop(self, queue: str | None) -> None:
-        """Remove the tables of a queue."""
-        self._file.drop(queue)
+        """Remove the whole file with the default queue. Other queues stay until then."""
+        if queue is None:
+            for path in self.folder.glob("queue.db*"):
+                path.unlink()
+
+    def counters(self) -> Counters:
+        """A file counts nothing."""
+        return Counters(-1, -1, -1)
+
+
+class CurrentServer:
+    """The server in use. Only one runs at a time, because idle nodes use the processor too."""
+
+    def __init__(self) -> None:
+        self._stack = ExitStack()
+        self._server: Server | None = None
+
+    def with_nodes(self, nodes: int) -> Server:
+        """Return it, or replace it if it has another size."""
+        if self._server is None or self._server.nodes != nodes:
+            self.close()
+            self._server = self._stack.enter_context(running(nodes))
+        return self._server
+
+    def close(self) -> None:
+        """Stop it."""
+        self._server = None
+        self._stack.close()
 
 
 @contextmanager
@@ -127,7 +162,7 @@ def running(nodes: int, args: Sequence[str] = ()) -> Iterator[Server]:
 def _dev_server() -> Iterator[Server]:
     port = free_port()
     with tempfile.TemporaryDirectory(prefix="rqfast-bench-") as folder:
-        command = [sys.executable, "-m", "tests.devserver", str(port), str(Path(folder) / "queue.db")]
+        command = [sys.executable, "-m", "rqfast.cli", "dev", "--port", str(port), "--file", f"{folder}/queue.db"]
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         try:
             pins = cores()

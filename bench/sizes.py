@@ -1,6 +1,6 @@
 """How much each group measures.
 
-`NORMAL` takes a quarter of an hour on one node. `FULL` (`--full`) uses the full sizes for which the goals are set.
+`NORMAL` is what docs/benchmarks.md shows. `FULL` (`--full`) has more messages and rounds.
 `QUICK` (`--quick`) only shows that the suite works. Its figures mean nothing.
 """
 
@@ -16,7 +16,7 @@ class Sizes(NamedTuple):
     bare_publishes: int = 2500
     plain_publishes: int = 700
     many: int = 200_000
-    memory: int = 1_000_000
+    memory: int = 10_000_000
     worked: int = 20_000
     worked_wide: int = 60_000
     worked_alone: int = 400
@@ -34,8 +34,18 @@ class Sizes(NamedTuple):
     floor: int = 100_000
     embedded: int = 20_000
     embedded_alone: int = 1200
-    fleet: float = 3.0
+    fleet: float = 1.0
     contended: float = 10.0
+    groups: tuple[int, int, int] = (1_000, 100_000, 1_000_000)
+    handled: int = 3000
+    plain_callers: tuple[int, ...] = (1, 8, 64)
+    # On one node, and elsewhere.
+    rounds: tuple[int, int] = (3, 2)
+    factor: float = 1.0
+
+    def scaled(self, messages: int, nodes: int = 1) -> int:
+        """Return the messages of a round. Three nodes on one core need as long for half as many."""
+        return max(40, int(messages * self.factor / (2 if nodes > 1 else 1)))
 
 
 NORMAL = Sizes()
@@ -64,5 +74,19 @@ QUICK = Sizes(
     embedded_alone=60,
     fleet=0.5,
     contended=1.0,
+    groups=(100, 400, 1000),
+    handled=100,
+    plain_callers=(8,),
+    rounds=(1, 1),
+    factor=0.05,
 )
-FULL = Sizes(many=1_000_000, idle=60.0, polling=60.0, plain_depths=NORMAL.depths)
+FULL = Sizes(
+    many=1_000_000,
+    idle=60.0,
+    polling=60.0,
+    plain_depths=NORMAL.depths,
+    fleet=3.0,
+    plain_callers=(1, 8, 64, 256),
+    rounds=(5, 3),
+    factor=3.0,
+)

@@ -19,7 +19,7 @@ from .measure import quantile
 from .report import Report, Row
 from .sizes import Sizes
 
-pytestmark = [pytest.mark.benchmark(group="embedded"), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="embedded"), pytest.mark.timeout(300)]
 
 PROCESSES = 32
 START_SECONDS = 120.0

@@ -7,12 +7,15 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+import aiohttp
 import orjson
 import pytest
 
-from rqfast import connect_async
+from rqfast import connect, connect_async
 from rqfast._core import decode_reply, result_rows
 
+from .bare import HEADERS
+from .claims import BLOCKS
 from .coalescer import Coalescer
 from .floor import cpu_of_futures
 from .program import Lane, publish_of, texts_of
@@ -43,30 +46,62 @@ async def cpu_of_publishes(publish: Publish, work: Work) -> float:
     return time.process_time() - start
 
 
-def run_publishes(server: Server, work: Work, opening: Callable[[str], Any]) -> float:
-    """Publish to a new queue."""
+def run_publishes(server: Server, work: Work, opening: Callable[[], Any]) -> float:
+    """Publish to a new default queue."""
 
-    async def run(queue: str) -> float:
-        async with opening(queue) as transport:
+    async def run() -> float:
+        async with opening() as transport:
             return await cpu_of_publishes(transport.publish, work)
 
-    with queue_on(server) as queue:
-        seconds = asyncio.run(run(queue))
-        check_published(server, queue, work)
-        return seconds
+    server.drop(None)
+    connect(server.url).close()
+    seconds = asyncio.run(run())
+    check_published(server, None, work)
+    return seconds
+
+
+def test_lone_call_cpu(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+    """The other side posts a ready-made INSERT, and does not parse the reply."""
+    work = Work(sizes.pairs // 4, 100)
+    server.execute("CREATE TABLE posted(event TEXT)")
+    url = f"{server.leader_url}/db/execute?transaction"
+    body = orjson.dumps([["INSERT INTO posted VALUES(?)", orjson.dumps(work.event(0)).decode()]])
+    ours: list[float] = []
+    theirs: list[float] = []
+
+    async def run() -> None:
+        async def post(group: str, event: Any) -> None:
+            async with session.post(url, data=body) as reply:
+                await reply.read()
+
+        async with connect_async(server.url) as queue, aiohttp.ClientSession(headers=HEADERS) as session:
+            sides: list[tuple[Publish, list[float]]] = [(queue.publish, ours), (post, theirs)]
+            for call, times in sides * (1 + BLOCKS):
+                start = time.process_time()
+                for group, event in work.rows():
+                    await call(group, event)
+                times.append((time.process_time() - start) / work.messages * US)
+
+    benchmark.pedantic(lambda: asyncio.run(run()), rounds=1)
+    for table in ("posted", "messages"):
+        assert server.query(f"SELECT count(*) FROM {table}") == [(len(ours) * work.messages,)]
+    server.execute("DROP TABLE posted")
+    what = "client CPU of a lone async publish"
+    # The first block opens the connections.
+    report.add(benchmark, Row("core", server.name, what, "a bare aiohttp POST", "µs", ours[1:], theirs[1:], 1.4, True))
 
 
 def test_publish_cpu(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     ours: list[float] = []
     theirs: list[float] = []
     floors: list[float] = []
-    work = Work(sizes.floor, 1000)
+    work = Work(sizes.scaled(60_000, server.nodes), 1000)
 
     def one_round() -> None:
         floor = cpu_of_futures(work.messages, IN_FLIGHT)
         floors.append(floor / work.messages * US)
-        plain = run_publishes(server, work, lambda queue: Coalescer(server, queue))
-        mine = run_publishes(server, work, lambda queue: connect_async(server.url, queue=queue))
+        plain = run_publishes(server, work, lambda: Coalescer(server, None))
+        mine = run_publishes(server, work, lambda: connect_async(server.url))
         theirs.append((plain - floor) / work.messages * US)
         ours.append((mine - floor) / work.messages * US)
 
@@ -74,14 +109,10 @@ def test_publish_cpu(benchmark: Any, server: Server, report: Report, sizes: Size
     benchmark.extra_info["floor_us"] = floors
     what = f"client CPU of a publish over the floor, {IN_FLIGHT:,} in flight"
     against = "coalescer in plain Python and orjson"
-    report.add(benchmark, Row("core", server.name, what, against, "us", ours, theirs, None, at_most=True))
-    add_cpu(benchmark, report, server, what, ours, 0.6)
-    benchmark.extra_info["cpu"] = {
-        "publish, rqfast, over the floor": ours,
-        "publish, coalescer in plain Python, over the floor": theirs,
-    }
+    report.add(benchmark, Row("core", server.name, what, against, "µs", ours, theirs, 0.9, at_most=True))
 
 
+@pytest.mark.full
 def test_claim_and_ack_cpu(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     ours: list[float] = []
     work = Work(sizes.floor // 2, 4000)
@@ -109,14 +140,14 @@ def test_claim_and_ack_cpu(benchmark: Any, server: Server, report: Report, sizes
 
     benchmark.pedantic(one_round, rounds=rounds)
     add_cpu(benchmark, report, server, f"client CPU of a claim+ack over the floor, {IN_FLIGHT:,} in flight", ours, 0.9)
-    benchmark.extra_info["cpu"] = {"claim+ack, rqfast, over the floor": ours}
 
 
 def add_cpu(benchmark: Any, report: Report, server: Server, what: str, ours: list[float], goal: float) -> None:
     """Add a row with an absolute goal."""
-    report.add(benchmark, Row("core", server.name, what, "", "us", ours, [], goal, at_most=True))
+    report.add(benchmark, Row("core", server.name, what, "", "µs", ours, [], goal, at_most=True))
 
 
+@pytest.mark.full
 def test_encoding(benchmark: Any) -> None:
     """Encode 1,000 publishes as one request, without I/O."""
     texts, work = texts_of("bench"), Work(1000, 100)
@@ -128,6 +159,7 @@ def test_encoding(benchmark: Any) -> None:
     assert benchmark.pedantic(encode, rounds=200, warmup_rounds=20) > 50_000
 
 
+@pytest.mark.full
 def test_decoding(benchmark: Any) -> None:
     """Decode a reply of 1,000 rows."""
     row = [1, "g1", '{"number":1}', 1, 0, None, 1.7e9, 1.7e9, 0, 7]

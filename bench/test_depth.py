@@ -20,7 +20,7 @@ from .servers import Server
 from .sizes import Sizes
 from .workload import VISIBILITY, Work, fill, queue_on
 
-pytestmark = [pytest.mark.benchmark(group="depth"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="depth"), pytest.mark.timeout(900)]
 
 A_GROUP = 10
 PLAIN_CLAIMS = 15

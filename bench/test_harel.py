@@ -17,13 +17,13 @@ from .report import Report
 from .servers import Server
 from .sizes import Sizes
 
-pytest.importorskip("harel", reason="harel is not installed: pip install 'rqfast[harel]'")
+pytest.importorskip("harel", reason="harel is not installed: pip install '.[harel]'")
 
 from harel import DictStore, Event, definition_from_dsl
 from harel.engine.distributed import DistributedRunner, Worker
 from harel.engine.transport import RqliteTransport
 
-pytestmark = [pytest.mark.benchmark(group="harel"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="harel"), pytest.mark.timeout(900)]
 
 OWN = "harel's own transport"
 EVENTS = ("Place", "Pay", "Deliver")

@@ -17,7 +17,7 @@ from .servers import Server
 from .sizes import Sizes
 from .workload import VISIBILITY, queue_on
 
-pytestmark = [pytest.mark.benchmark(group="idle"), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="idle"), pytest.mark.timeout(300)]
 
 WORKERS = 100
 WARM = 2.0

@@ -73,6 +73,7 @@ def test_lone_publish(benchmark: Any, server: Server, report: Report, sizes: Siz
     add(benchmark, report, server, f"one lone publish, async, {sizes.pairs} pairs", ours, theirs)
 
 
+@pytest.mark.full
 def test_lone_publish_sync(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
     ours: list[float] = []
     theirs: list[float] = []
@@ -96,5 +97,5 @@ def test_lone_publish_sync(benchmark: Any, server: Server, report: Report, sizes
 
     with queue_on(server) as queue:
         benchmark.pedantic(lambda: run(queue), rounds=1)
-    what = f"one lone publish, sync (one hop between threads more), {sizes.pairs} pairs"
+    what = f"one lone publish, sync, {sizes.pairs} pairs"
     add(benchmark, report, server, what, ours[WARM:], theirs[WARM:])

@@ -16,7 +16,7 @@ from .servers import Server
 from .sizes import Sizes
 from .workload import Work, fill, queue_on
 
-pytestmark = [pytest.mark.benchmark(group="limits", timer=stopwatch), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full(3), pytest.mark.benchmark(group="limits", timer=stopwatch), pytest.mark.timeout(900)]
 
 LIMITS = 1000
 WORKERS = 64
@@ -35,7 +35,7 @@ def claim_and_ack(server: Server, work: Work, *, limits: int = 0) -> Cost:
 
 
 def test_workers(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
-    work = Work(sizes.worked, LIMITS)
+    work = Work(sizes.scaled(8000), LIMITS)
     costs = rounds_of(
         benchmark,
         rounds,

@@ -19,7 +19,7 @@ from .servers import Server
 from .sizes import Sizes
 from .workload import TEXT, queue_on
 
-pytestmark = [pytest.mark.benchmark(group="own statements"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full(0, 3), pytest.mark.benchmark(group="own statements"), pytest.mark.timeout(900)]
 
 ON_FILES_TOO = True
 CALLERS = 64

@@ -20,7 +20,7 @@ from .servers import Server, running
 from .sizes import Sizes
 from .workload import VISIBILITY, Work, queue_on
 
-pytestmark = [pytest.mark.benchmark(group="parked"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="parked"), pytest.mark.timeout(900)]
 
 LIVE = Work(1000, 100)
 PIECE = 2000

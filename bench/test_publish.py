@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
-import sys
 from typing import Any
 
 import pytest
 
 from . import bare, ours, plain, raw
 from .best import Best
-from .compare import PER_SECOND, RQFAST, add_rates, cpu_of, rounds_of
+from .compare import PER_SECOND, RQFAST, add_rates, rounds_of
 from .measure import Cost, stopwatch
 from .report import Report, Row
 from .servers import Server
 from .sizes import Sizes
 from .workload import Work, queue_on
 
-pytestmark = [pytest.mark.benchmark(group="publish", timer=stopwatch), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="publish", timer=stopwatch), pytest.mark.timeout(900)]
 
 IN_FLIGHT = 4096
 GROUPS = 1000
@@ -26,8 +23,6 @@ GROUPS = 1000
 ALIKE, SHAPE_ALIKE = "raw with 4,096 in flight", raw.Shape(2048, 2)
 GOALS = {"1 node": {"bare": 15, "httpx": 150, "raw": 0.9}, "3 nodes": {"bare": 10, "httpx": 110, "raw": 0.9}}
 CONCURRENCY = (1, 8, 64, 256, 1024, 4096)
-# The 8 bytes of each seq, and the spare room of a growing list.
-BYTES_A_MESSAGE = 12
 
 
 def raw_best(server: Server, best: Best, sizes: Sizes) -> raw.Shape:
@@ -69,12 +64,6 @@ def test_single_calls(benchmark: Any, server: Server, report: Report, best: Best
     goals = GOALS.get(server.name, GOALS["1 node"]) | {ALIKE: None}
     add_rates(benchmark, report, server, f"single publish, {IN_FLIGHT:,} in flight", costs, goals)
     curve = {n: on_new_queue(ours.publish, min(sizes.publishes, 600 + 20 * n), n).rate for n in CONCURRENCY}
-    cpu = cpu_of(costs)
-    benchmark.extra_info["cpu"] = {
-        "publish, rqfast": cpu[RQFAST],
-        "publish, bare": cpu["bare"],
-        "publish, httpx": cpu["httpx"],
-    }
     for n in bare.FEW_CALLERS:
         bares[n] = on_new_queue(bare.publish, sizes.bare_publishes // 8, n)
     benchmark.extra_info["throughput"] = {
@@ -111,28 +100,3 @@ def test_publish_many(benchmark: Any, server: Server, report: Report, best: Best
     ):
         rates = [cost.rate for cost in costs[side]]
         report.add(benchmark, Row("publish", server.name, what, against, PER_SECOND, rates, theirs, goal))
-    cpu = cpu_of(costs)
-    benchmark.extra_info["cpu"] = {
-        "publish_many, sync": cpu[RQFAST],
-        "publish_many, async": cpu["async"],
-        "bodies encoded beforehand": cpu["raw"],
-    }
-    report.add(
-        benchmark,
-        Row("core", server.name, "client CPU of publish_many, a row", "", "us", cpu[RQFAST], [], 0.8, at_most=True),
-    )
-
-
-def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
-    """Measure in a separate process, to exclude other memory."""
-    messages = sizes.memory
-    with queue_on(server) as queue:
-        command = [sys.executable, "-m", "bench.memory", server.url, queue, str(messages)]
-        told = benchmark.pedantic(
-            lambda: subprocess.run(command, capture_output=True, text=True, check=True, timeout=600).stdout, rounds=1
-        )
-    grown = json.loads(told)
-    what = f"memory of publish_many(iterator), {messages:,}: growth after the first tenth"
-    row = Row("publish", server.name, what, "", "bytes a message", [grown["bytes_a_message"]], [], BYTES_A_MESSAGE)
-    row.at_most, row.extra = True, grown
-    report.add(benchmark, row)

@@ -102,6 +102,7 @@ def rate(cluster: Cluster, side: Side, count: int) -> tuple[float, float]:
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.full
 def test_one_hot_group(benchmark: BenchmarkFixture, node: Cluster) -> None:
     found: dict[str, list[tuple[float, float]]] = {name: [] for name in SIDES}
 
@@ -122,6 +123,7 @@ def test_one_hot_group(benchmark: BenchmarkFixture, node: Cluster) -> None:
 
 @pytest.mark.benchmark(group="runs", timer=stopwatch)
 @pytest.mark.timeout(600)
+@pytest.mark.full(3)
 def test_worker(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     """Compare a worker with `run=` with one that claims each message alone."""
 
@@ -134,6 +136,6 @@ def test_worker(benchmark: Any, server: Server, report: Report, sizes: Sizes, ro
     costs = rounds_of(
         benchmark,
         rounds,
-        {WITHOUT: lambda: work_off(sizes.worked_alone, None), RQFAST: lambda: work_off(sizes.worked, LIMIT)},
+        {WITHOUT: lambda: work_off(sizes.worked_alone, None), RQFAST: lambda: work_off(sizes.scaled(8000), LIMIT)},
     )
     add_rates(benchmark, report, server, f"worker with run={LIMIT}", costs, {WITHOUT: 20})

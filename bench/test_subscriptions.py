@@ -11,14 +11,14 @@ import pytest
 from . import ours, plain, subscribed
 from .best import Best
 from .claims import add_claims
-from .compare import RQFAST, add_rates, cpu_of, rounds_of
+from .compare import RQFAST, add_rates, rounds_of
 from .measure import Cost, stopwatch
 from .report import Report
 from .servers import Server
 from .sizes import Sizes
 from .workload import Work, fill, queue_on
 
-pytestmark = [pytest.mark.benchmark(group="subscriptions"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="subscriptions"), pytest.mark.timeout(900)]
 
 OWN_LOOP = "own loop"
 A_GROUP = 10
@@ -59,8 +59,6 @@ def test_worker(
     costs = rounds_of(benchmark, rounds, sides)
     what = f"handler that does nothing, {concurrency:,} in flight, {groups:,} groups"
     add_rates(benchmark, report, server, what, costs, goals)
-    cpu = cpu_of(costs)
-    benchmark.extra_info["cpu"] = {f"{side}, {concurrency:,} in flight": found for side, found in cpu.items()}
 
 
 def test_rows_of_a_table(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:

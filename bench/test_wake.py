@@ -20,7 +20,7 @@ from .report import Report, Row
 from .servers import Server
 from .workload import queue_on
 
-pytestmark = [pytest.mark.benchmark(group="fleet"), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="fleet"), pytest.mark.timeout(300)]
 
 ON_FILES_TOO = True
 MESSAGES = 100

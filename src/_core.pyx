@@ -1,7 +1,7 @@
 # cython: language_level=3
 """The core of rqfast: the work for each operation.
 
-The way of an operation: `Batcher.take` puts it into a `Batch`, `Batch.request` makes a `Request`, `merge` makes the
+The way of an operation: `Batcher.next_batch` puts it into a `Batch`, `Batch.request` makes a `Request`, `merge` makes the
 `Program` of a transaction, `Program.replies` reads its result, and `Batch.resolve` gives each operation its own.
 
 The core handles bytes, rows and opaque futures (anything with `done`, `set_result` and `set_exception`). It does no
@@ -32,6 +32,8 @@ cdef object _dumps = orjson.dumps
 cdef object _loads = orjson.loads
 cdef object _Fragment = orjson.Fragment
 
+include "core/json_numbers.pxi"
+include "core/wire.pxi"
 include "core/lease.pxi"
 include "core/operations.pxi"
 include "core/transaction.pxi"
@@ -39,11 +41,14 @@ include "core/publish_arguments.pxi"
 include "core/json_rows.pxi"
 include "core/admin.pxi"
 include "core/request.pxi"
+include "core/claimed_rows.pxi"
 include "core/program.pxi"
+include "core/stored.pxi"
 include "core/single.pxi"
 include "core/batch.pxi"
 include "core/batcher.pxi"
 include "core/claim_future.pxi"
+include "core/futures.pxi"
 include "core/submit.pxi"
 include "core/json_body.pxi"
 include "core/hub_messages.pxi"

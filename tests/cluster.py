@@ -247,7 +247,7 @@ class Node:
             command += ["-join", ",".join(self._join), "-join-interval", "250ms", "-join-attempts", "100"]
         if self.tls:
             command += ["-http-cert", str(self.tls[0]), "-http-key", str(self.tls[1])]
-        if self.auth:
+        if self.auth and "-auth" not in self.args:
             users = [{"username": self.auth[0], "password": self.auth[1], "perms": ["all"]}]
             (self.folder / "auth.json").write_text(json.dumps(users))
             command += ["-auth", str(self.folder / "auth.json"), "-join-as", self.auth[0]]

@@ -11,7 +11,7 @@ import pytest
 from tests.cluster import NO_SERVER, Cluster, find_rqlited
 from tests.devserver import DevServer
 from tests.hub import HubProcess
-from tests.selection import RUN_ALL, select_tests
+from tests.selection import MARKS, RUN_ALL, applies, check_ids, select_tests
 
 # Background processes of a script ignore Ctrl-C. The tests of Ctrl-C would wait forever.
 if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
@@ -22,14 +22,22 @@ if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
 gc.disable()
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    for mark in MARKS:
+        config.addinivalue_line("markers", mark)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Leave out repetitions (see `selection.py`), unless a test was named on the command line."""
-    if RUN_ALL or any("::" in argument for argument in config.args):
+    items[:] = filter(applies, items)
+    if any("::" in argument for argument in config.args):
         return
-    selected = select_tests(items)
-    kept = set(selected)
-    config.hook.pytest_deselected(items=[item for item in items if item not in kept])
-    items[:] = selected
+    if not config.getoption("lf", False):  # --last-failed collects only some parameter sets.
+        check_ids(items)
+    if not RUN_ALL:
+        selected = select_tests(items)
+        config.hook.pytest_deselected(items=[item for item in items if item not in selected])
+        items[:] = [item for item in items if item in selected]
 
 
 def pytest_collection_finish() -> None:

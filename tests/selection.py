@@ -1,22 +1,15 @@
 """Select the parameter combinations that a normal run tests. With `RQFAST_ALL_TESTS=1`, all of them run.
 
 A test has up to two kinds of parameters. Its *place* is the backend, and sync or async. Its *case* is everything else.
-The rules of the queue are SQL statements that are the same on every backend. So a normal run tests
-
-- each case once on the first backend of the test, some with sync and some with async. For most tests, the first backend
-  is embedded SQLite.
-- the first case on one other backend, with sync or with async. Half of the tests take a direct connection there, and
-  half go through a hub.
-
-The sets below name the modules and tests that differ. Some tests also use `size` to do less in a normal run.
+A normal run tests every case, in the places that `PLACES` lists. A test can choose otherwise with one of `MARKS`, and
+can use `size` to do less. The name of a test and the order of its parameters decide nothing.
 """
 
 from __future__ import annotations
 
 import os
-import random
-import zlib
-from collections.abc import Callable, Hashable
+import socket
+from collections.abc import Hashable
 from typing import TypeVar
 
 import pytest
@@ -24,6 +17,12 @@ import pytest
 from tests.cluster import find_rqlited
 
 T = TypeVar("T")
+
+MARKS = (
+    "normal_run(*ids): a normal run tests only the parameter sets with these ids. An unknown id is an error",
+    "nightly(reason): runs only with RQFAST_ALL_TESTS=1",
+    "not_on(*places, reason): does not apply to these backends, or to sync or async, and is never collected for them",
+)
 
 RUN_ALL = bool(os.environ.get("RQFAST_ALL_TESTS"))
 HAS_SERVER = find_rqlited() is not None
@@ -36,68 +35,26 @@ elif HAS_SERVER:
     BACKENDS = ("embedded", "one node", "three nodes", "hub on file", "hub on node")
 else:
     BACKENDS = ("embedded", "dev server", "hub on file")
+if not hasattr(socket, "AF_UNIX"):
+    BACKENDS = tuple(backend for backend in BACKENDS if not backend.startswith("hub"))
 
-# Arguments are checked before a backend has any part in the call.
-FIRST_BACKEND_ONLY = {"contract/test_input.py", "contract/test_operating_input.py"}
-# Three nodes differ from one node in replication, in leaders and in reads. So these modules also run there, or with a
-# hub in front of a node. Other modules run on one node at most, or with a hub in front of a file. Without rqlited,
-# these modules run on the development server instead, and others only if it is their first backend.
-THREE_NODES = (
-    "contract/test_batches.py",
-    "contract/test_claim_limits.py",
-    "contract/test_idle.py",
-    "contract/test_opening.py",
-    "contract/test_operating_reads.py",
-    "contract/test_processes.py",
-    "contract/test_publish_soon.py",
-    "contract/test_schema.py",
-    "contract/test_verify.py",
-    "fault/",
-)
-# Each value of each parameter runs at least once, but not each combination of a call, a fault and a place.
-EACH_VALUE_ONCE = {"fault/test_hubs.py", "fault/test_lost_replies.py", "fault/test_opening.py", "fault/test_rows.py"}
-
-# A long load on a queue. Only the last set of parameters runs, which has the most nodes.
-LONG = (
-    "fault/test_each_fault.py",
-    "fault/test_failover.py",
-    "fault/test_hubs.py::test_nothing_is_lost",
-    "fault/test_nodes.py",
-    "fault/test_server_time.py",
-    "moving/test_finish.py",
-    "moving/test_mixed.py",
-    "moving/test_upgrade.py::test_ten",
-    "soak/test_soak.py::test_it_fails",
-    "subscriptions/test_examples.py::test_a_handler_that_sleeps",
-    "subscriptions/test_examples.py::test_an_order_with_steps",
-    "subscriptions/test_examples.py::test_the_chain",
-    "subscriptions/test_examples.py::test_the_outbox",
-)
-
-# These repeat what shorter tests show, with more load or on other backends. They run only if all tests run.
-NIGHTLY = (
-    "fault/test_nodes.py::test_all_nodes_move",
-    "fault/test_nodes.py::test_each_node_in_turn",
-    "fault/test_nodes.py::test_followers_end",
-    "fault/test_rolling_upgrade.py",
-    "fault/test_server_time.py::test_all_clocks",
-    "model/test_mutants.py::test_the_machine",
-    "model/test_model.py::test_longer_histories_with_old_workers",
-    "moving/test_migrations.py::test_ten_processes_upgrade_a_server",
-    "reference/",
-    "soak/test_injected.py",
-    "soak/test_soak.py::test_a_short_one_passes_on_one_node",
-    "soak/test_soak.py::test_a_short_one_passes_on_the_dev_server",
-    "soak/test_soak.py::test_it_reports_what",
-    "soak/test_soak.py::test_the_queue_can_be_kept",
-    "unit/test_core.py::test_so_they_do",
-    "web/test_browser.py::test_without_a_leader",
-)
-
-# Where rqlited is installed, other tests show the same on it.
-WITHOUT_SERVER = (
-    "fault/test_rows.py::test_rows_that_the_dev_server_keeps",
-    "model/test_stores.py::test_the_dev_server",
+# Only on a file do sync calls have their own dispatcher. Elsewhere a sync client contains an async one.
+PLACES = {"embedded": MODES, "one node": ("async",), "hub on file": ("sync",)}
+# Three nodes differ from one node in replication, in leaders and in reads. So these modules run in more places.
+MORE_PLACES = {"three nodes": ("sync",), "hub on node": ("async",)}
+IN_MORE_PLACES = (
+    "tests/contract/test_batches.py",
+    "tests/contract/test_claim_limits.py",
+    "tests/contract/test_idle.py",
+    "tests/contract/test_opening.py",
+    "tests/contract/test_operating_reads.py",
+    "tests/contract/test_order.py",
+    "tests/contract/test_processes.py",
+    "tests/contract/test_publish_soon.py",
+    "tests/contract/test_schema.py",
+    "tests/fault/",
+    "tests/moving/test_finish.py",
+    "tests/moving/test_mixed.py",
 )
 
 
@@ -106,73 +63,77 @@ def size(normal: T, full: T) -> T:
     return full if RUN_ALL else normal
 
 
-def select_tests(items: list[pytest.Item]) -> list[pytest.Item]:
-    """Return the items that a normal run tests, in their order."""
-    functions: dict[str, list[pytest.Function]] = {}
-    for item in items:
-        if isinstance(item, pytest.Function) and hasattr(item, "callspec"):
-            functions.setdefault(item.nodeid.partition("[")[0], []).append(item)
-    skipped = NIGHTLY + WITHOUT_SERVER if HAS_SERVER else NIGHTLY
-    left_out = {item for item in items if item.nodeid.removeprefix("tests/").startswith(skipped)}
-    for name, tests in functions.items():
-        # Without rqlited, a test that needs it must not take the place of one that does not.
-        able = [test for test in tests if HAS_SERVER or test.get_closest_marker("cluster") is None] or tests
-        left_out.update(set(tests) - select(name.removeprefix("tests/"), able))
-    return [item for item in items if item not in left_out]
+def applies(test: pytest.Item) -> bool:
+    """Return False if a mark `not_on` names the test's backend or mode."""
+    excluded = {place for mark in test.iter_markers("not_on") for place in mark.args}
+    if unknown := excluded - {*ALL_BACKENDS, *MODES}:
+        raise pytest.UsageError(f"{test.nodeid}: not_on takes backends, sync or async, got {sorted(unknown)}")
+    return not excluded or excluded.isdisjoint(place_of(test))
 
 
-def select(name: str, tests: list[pytest.Function]) -> set[pytest.Function]:
-    """Select from the tests of one function."""
-    module = name.partition("::")[0]
-    if name.startswith(LONG):
-        return {tests[-1]}
-    return cover(tests, values_of) if module in EACH_VALUE_ONCE else select_cases(module, tests)
+def check_ids(items: list[pytest.Item]) -> None:
+    """Refuse a mark `normal_run` without ids, or with an id that its test does not have."""
+    # Fixtures have no parameter sets for backends that this run lacks. A run of all tests checks those ids.
+    absent = set(ALL_BACKENDS) - set(BACKENDS)
+    for name, tests in by_function(items).items():
+        if mark := tests[0].get_closest_marker("normal_run"):
+            ids = [id_of(test) for test in tests]
+            unknown = [one for one in mark.args if one not in ids and absent.isdisjoint(one.split("-"))]
+            if unknown or not mark.args:
+                raise pytest.UsageError(f"{name}: normal_run must name some of {ids}, got {unknown}")
 
 
-def select_cases(module: str, tests: list[pytest.Function]) -> set[pytest.Function]:
-    """Select each case on the first backend, and the first case on the others."""
-    first_backend = backend_of(tests[0])
-    on_first = [test for test in tests if backend_of(test) == first_backend]
-    selected = cover(on_first, lambda test: {case_of(test), *place_of(test)})
-    through_hub = zlib.crc32(tests[0].nodeid.partition("[")[0].encode()) % 2
-    others = {one for one in ALL_BACKENDS if one.startswith("hub") == through_hub} - {first_backend}
-    if not module.startswith(THREE_NODES):
-        others -= {"three nodes", "hub on node", "dev server"}
-    if module not in FIRST_BACKEND_ONLY:
-        repeated = {case_of(test) for test in on_first} - {case_of(tests[0])}
-        on_others = [test for test in tests if backend_of(test) in others and case_of(test) not in repeated]
-        selected |= cover(on_others, lambda test: {case_of(test), backend_of(test)})
-    return selected
-
-
-def cover(tests: list[pytest.Function], values: Callable[[pytest.Function], set[Hashable]]) -> set[pytest.Function]:
-    """Select tests so that each value occurs. The order is random, so that values mix, and the same in each run."""
-    seen: set[Hashable] = set()
+def select_tests(items: list[pytest.Item]) -> set[pytest.Item]:
+    """Return the items that a normal run tests."""
     selected = set()
-    for test in random.Random(0).sample(tests, len(tests)):
-        if not values(test) <= seen:
-            seen |= values(test)
+    cases: dict[Hashable, list[pytest.Item]] = {}
+    for test in items:
+        if test.get_closest_marker("nightly"):
+            continue
+        mark = test.get_closest_marker("normal_run")
+        if mark is None:
+            cases.setdefault(case_of(test), []).append(test)
+        elif id_of(test) in mark.args:
             selected.add(test)
-    return selected
+    return selected.union(*map(select_places, cases.values()))
 
 
-def values_of(test: pytest.Function) -> set[Hashable]:
-    """Return the test's parameters. Values may not be hashable, so their identity stands for them."""
-    return {(name, id(value)) for name, value in test.callspec.params.items()}
+def select_places(tests: list[pytest.Item]) -> list[pytest.Item]:
+    """Select from the tests of one case. If it lacks the listed mode or all listed backends, it runs where it can."""
+    places = PLACES | MORE_PLACES if tests[0].nodeid.startswith(IN_MORE_PLACES) else PLACES
+    if not HAS_SERVER or not any("one node" in place_of(test) for test in tests):
+        places = places | {"dev server": places["one node"]}
+    selected = []
+    for backend, modes in places.items():
+        on_backend = [test for test in tests if backend in place_of(test)]
+        selected += [test for test in on_backend if place_of(test).intersection(modes)] or on_backend
+    return selected or tests
 
 
-def case_of(test: pytest.Function) -> tuple[Hashable, ...]:
-    """Return the parameters that are not part of the place."""
-    return tuple((name, id(value)) for name, value in test.callspec.params.items() if not place_in(value))
+def by_function(items: list[pytest.Item]) -> dict[str, list[pytest.Item]]:
+    functions: dict[str, list[pytest.Item]] = {}
+    for item in items:
+        functions.setdefault(item.nodeid.partition("[")[0], []).append(item)
+    return functions
 
 
-def place_of(test: pytest.Function) -> tuple[str, ...]:
+def id_of(test: pytest.Item) -> str:
+    return test.name.partition("[")[2].removesuffix("]")
+
+
+def parameters_of(test: pytest.Item) -> dict[str, object]:
+    return test.callspec.params if hasattr(test, "callspec") else {}
+
+
+def case_of(test: pytest.Item) -> Hashable:
+    """Return the function and its parameters without the place. Identities stand for values, which may not hash."""
+    values = [(name, id(value)) for name, value in parameters_of(test).items() if not place_in(value)]
+    return (test.nodeid.partition("[")[0], *values)
+
+
+def place_of(test: pytest.Item) -> set[str]:
     """Return the backend, and sync or async, as far as they are parameters of the test."""
-    return tuple(part for value in test.callspec.params.values() for part in place_in(value))
-
-
-def backend_of(test: pytest.Function) -> str:
-    return next((part for part in place_of(test) if part in ALL_BACKENDS), "")
+    return {part for value in parameters_of(test).values() for part in place_in(value)}
 
 
 def place_in(value: object) -> tuple[str, ...]:

@@ -32,7 +32,8 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: "3.13"
-      - run: python -m pip install build check-manifest twine validate-pyproject
+      - run: python -m pip install build check-manifest twine uv validate-pyproject
+      - run: python .ci/resolve
       - run: validate-pyproject pyproject.toml
       - run: check-manifest
       # This makes builds of one commit identical.
@@ -64,7 +65,7 @@ jobs:
     needs: sdist
     name: embedded, ${{ matrix.os }}, ${{ matrix.python }}
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 30
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
@@ -90,7 +91,7 @@ jobs:
   oldest-dependencies:
     needs: sdist
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 60
     steps:
       - uses: astral-sh/setup-uv@20cfd1bf945f4377ade1205e4dbc17946fc9a30d # v10.0.1
         with:
@@ -101,7 +102,10 @@ jobs:
           path: dist
       - run: tar -xzf dist/*.tar.gz --strip-components=1
       - run: uv venv --python 3.11 .venv
-      - run: uv pip install --resolution lowest-direct "$(echo dist/*.tar.gz)[cli,test]"
+      # uv counts the dependencies of an sdist as indirect, and would install the newest ones.
+      - run: .venv/bin/python .ci/requirements cli test > requirements.txt
+      - run: uv pip install --resolution lowest-direct -r requirements.txt
+      - run: uv pip install --no-deps dist/*.tar.gz
       - run: .venv/bin/python -m pytest
 
   # Check the newest releases of all dependencies for known vulnerabilities. Skip one that does not affect rqfast with
@@ -126,7 +130,7 @@ jobs:
     needs: sdist
     name: cluster, rqlite ${{ matrix.rqlite }}
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:

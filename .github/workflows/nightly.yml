@@ -54,6 +54,12 @@ jobs:
           docker cp "$container:/bin/rqlited" "$RQFAST_RQLITED"
           docker rm "$container"
           "$RQFAST_RQLITED" -version
+      - name: Take the rqlited that the test of a rolling upgrade moves to
+        if: matrix.rqlite == '8.43.4'
+        run: |
+          container=$(docker create rqlite/rqlite:10.2.7)
+          sudo docker cp "$container:/bin/rqlited" /usr/local/bin/rqlited-next
+          docker rm "$container"
       - run: python -m pip install ".[cli,test,harel]"
       - run: python -m pytest -n 4 --dist worksteal
       - run: python -m tests.soak --minutes 20 --hub

@@ -82,3 +82,12 @@ jobs:
           name: dist-${{ matrix.os }}
           path: wheelhouse/*.whl
           if-no-files-found: error
+      # The wheel of `test-skip`. This comes after the upload, because these tools are not pinned.
+      - if: runner.os == 'Linux'
+        uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: "3.15"
+      - if: runner.os == 'Linux'
+        run: |
+          bash .ci/env .venv "$(echo wheelhouse/*cp315*manylinux*.whl)[cli,schedules]" --group wheel-tests
+          .venv/bin/python -m pytest -q -n auto tests/unit tests/contract

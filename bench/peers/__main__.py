@@ -19,11 +19,12 @@ from rich.table import Table
 
 from tests.cluster import Cluster, find_rqlited
 
-from . import huey, litequeue, persist_queue, procrastinate, rqfast, rqlite_clients
+from . import huey, jetstream, litequeue, persist_queue, procrastinate, redis_streams, rqfast, rqlite_clients
+from .callers import AsyncPeer
 from .peer import Missing, Peer
 from .pinning import cores, pin_process
-from .postgres import Postgres
-from .rounds import Work, in_64, one_by_one, run
+from .rounds import Work, by_64_callers, in_64, one_by_one, run
+from .servers import SERVERS, started
 
 PEERS: tuple[type[Peer], ...] = (
     rqfast.Embedded,
@@ -35,6 +36,9 @@ PEERS: tuple[type[Peer], ...] = (
     persist_queue.CommitQueue,
     procrastinate.Procrastinate,
     rqfast.OnRqlited,
+    rqfast.AsyncOnRqlited,
+    redis_streams.RedisStreams,
+    jetstream.JetStream,
     rqlite_clients.Rqdb,
     rqlite_clients.Pyrqlite,
 )
@@ -81,6 +85,8 @@ class Bench:
         for peer in peers:
             if peer in self._missing or (peer.needs and work.synchronous != "FULL"):
                 continue
+            if work.callers > 1 and not issubclass(peer, AsyncPeer):
+                continue
             try:
                 self._measure(peer, work)
             except Missing as missing:
@@ -111,13 +117,14 @@ def start_servers(stack: ExitStack, pinned: tuple[int, int] | None) -> dict[str,
         servers["rqlited"] = (node.url, status["build"]["version"])
         if pinned is not None and node.pid is not None:
             pin_process(node.pid, pinned[0])
-    try:
-        postgres = stack.enter_context(Postgres())
-        servers["postgres"] = (postgres.address, postgres.version)
-        if pinned is not None:
-            pin_process(postgres.pid, pinned[0])
-    except Missing as missing:
-        console.print(str(missing))
+    for program in SERVERS:
+        try:
+            server = stack.enter_context(started(program))
+            servers[program] = (server.address, server.version)
+            if pinned is not None:
+                pin_process(server.pid, pinned[0])
+        except Missing as missing:
+            console.print(str(missing))
     return servers
 
 
@@ -143,7 +150,12 @@ def main() -> None:
     parser.add_argument("--json", type=Path, help="where to write the figures")
     arguments = parser.parse_args()
     share = 4 if arguments.quick else 1
-    works = (one_by_one("FULL", 1600 // share), one_by_one("NORMAL", 4000 // share), in_64(25_600 // share))
+    works = (
+        one_by_one("FULL", 1600 // share),
+        one_by_one("NORMAL", 4000 // share),
+        in_64(25_600 // share),
+        by_64_callers(12_800 // share),
+    )
     peers = tuple(peer for peer in PEERS if arguments.only in peer.name or peer.name.startswith("rqfast"))
     pinned = cores()
     # Stop the servers also when a timeout ends this.

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from .callers import MAX_CALLERS, AsyncPeer
 from .peer import Message, Peer, in_batches
 from .rqlite_clients import Client
 
@@ -23,6 +24,7 @@ class Work(NamedTuple):
     messages: int
     groups: int
     batch: int = 1
+    callers: int = 1
 
     @property
     def publishes(self) -> str:
@@ -45,6 +47,16 @@ def in_64(messages: int) -> Work:
     return Work(f"batches of {BATCH}", "FULL", messages, messages // 4, BATCH)
 
 
+def in_500(messages: int) -> Work:
+    """Batches of 500."""
+    return Work("batches of 500", "FULL", messages, messages // 4, 500)
+
+
+def by_64_callers(messages: int) -> Work:
+    """Tasks with one call at a time each. Only an `AsyncPeer` can do this."""
+    return Work(f"{MAX_CALLERS} callers", "FULL", messages, messages // 4, callers=MAX_CALLERS)
+
+
 class Wrong(AssertionError):
     """A peer lost a message or broke its promised order."""
 
@@ -57,7 +69,7 @@ def run(peer: type[Peer], work: Work, server: str) -> dict[str, float]:
         folder = Path(name) / Path(name).name.replace("-", "_").lower()
         folder.mkdir()
         with peer(folder, work.synchronous, server) as queue:
-            rates = {work.publishes: _rate(work, lambda: _publish(queue, messages, work.batch))}
+            rates = {work.publishes: _rate(work, lambda: _publish(queue, messages, work))}
             if isinstance(queue, Client):
                 _check(peer, queue.published(), messages, work.groups)
             else:
@@ -67,15 +79,19 @@ def run(peer: type[Peer], work: Work, server: str) -> dict[str, float]:
     return rates
 
 
-def _publish(queue: Peer, messages: Sequence[Message], batch: int) -> None:
-    if batch == 1:
+def _publish(queue: Peer, messages: Sequence[Message], work: Work) -> None:
+    if work.batch > 1:
+        for some in in_batches(messages, work.batch):
+            queue.publish_batch(some)
+    elif isinstance(queue, AsyncPeer):
+        queue.publish(messages, work.callers)
+    else:
         queue.publish(messages)
-        return
-    for some in in_batches(messages, batch):
-        queue.publish_batch(some)
 
 
 def _work(queue: Peer, work: Work) -> list[Message]:
+    if isinstance(queue, AsyncPeer):
+        return list(queue.work_batches(work.messages, work.batch, work.callers))
     return list(queue.work(work.messages) if work.batch == 1 else queue.work_batches(work.messages, work.batch))
 
 

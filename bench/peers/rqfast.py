@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import Any
 
 import rqfast as package
-from rqfast import Transport, connect
+from rqfast import Transport, connect, connect_async
 
+from .callers import AsyncPeer
 from .peer import Message, Peer
 
 VISIBILITY = 600.0
@@ -87,3 +89,41 @@ class OnRqlited(Embedded):
     @classmethod
     def durable(cls, synchronous: str) -> str:
         return "rqlited, one node: in the Raft log on disk"
+
+
+class AsyncOnRqlited(AsyncPeer):
+    """On the default queue of rqlited, with separate calls for claim and ack."""
+
+    name = "rqfast on rqlited, asyncio"
+    package = "rqfast"
+    order = "group"
+    needs = "rqlited"
+
+    @classmethod
+    def durable(cls, synchronous: str) -> str:
+        return OnRqlited.durable(synchronous)
+
+    async def connect(self, server: str, name: str) -> None:
+        self._queue = await connect_async(server)
+
+    async def send(self, message: Message) -> None:
+        await self._queue.publish(message.group, message.event)
+
+    async def send_all(self, messages: list[Message]) -> None:
+        await self._queue.publish_many((message.group, message.event) for message in messages)
+
+    async def take(self, caller: int, limit: int) -> list[tuple[Any, dict[str, Any]]]:
+        if limit > 1:
+            return [(lease, lease.event) for lease in await self._queue.claim_many(limit=limit)]
+        lease = await self._queue.claim()
+        return [(lease, lease.event)] if lease else []
+
+    async def confirm(self, handles: list[Any]) -> None:
+        if len(handles) > 1:
+            await self._queue.ack_many(handles)
+        else:
+            await self._queue.ack(handles[0])
+
+    async def disconnect(self) -> None:
+        async with self._queue:
+            assert (await self._queue.stats()).messages == 0

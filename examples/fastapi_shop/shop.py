@@ -1,6 +1,6 @@
 """A small shop with FastAPI. Copy it and change it.
 
-    pip install 'rqfast[cli,starlette]' fastapi uvicorn
+    pip install '.[cli,starlette]' fastapi uvicorn  # in your clone of rqfast
     export RQFAST_URL=shop.db                  or http://node1:4001,node2:4001,node3:4001
     uvicorn shop:app                           the web pages, with a worker in the same process
     rqfast work shop:worker --processes 4      more workers, on any machine

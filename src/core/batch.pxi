@@ -308,9 +308,9 @@ cdef class Batch:
         cdef Request request = Request(lane, number)
         request.cleanup_priority = None if self.exclusive else self.cleanup_priority
         if self.acks or self.others:
-            self._add_settlements(request, texts.as_json)
+            self._add_settlements(request)
         if self.publishes:
-            self._add_publishes(request, texts.as_json, window)
+            self._add_publishes(request, window)
         if self.claim_sets:
             self._name_claims(lane, number, name)
             request.claims = self.claim_sets
@@ -323,7 +323,7 @@ cdef class Batch:
     def single(self, StatementTexts texts not None, str lane not None, long long number, str name not None):
         """Return a `SingleProgram`, or None if the batch needs a `Program`. The arguments are those of `request`."""
         cdef SingleProgram program
-        if not self._is_single() or (self.claim_sets and texts.groups_wait):
+        if not self._is_single() or (self.claim_sets and texts.line_requests):
             return None
         program = SingleProgram.__new__(SingleProgram)
         program.texts, program.names, program.sql = texts, [], []
@@ -350,18 +350,18 @@ cdef class Batch:
         if not self.claim_sets:
             return True
         claims = self.claim_sets[0]
-        return not (self.publishes or claims.run or claims.min_priority or claims.group_filter is not None)
+        return not (self.publishes or claims.run or claims.min_priority)
 
-    cdef int _add_settlements(self, Request request, bint nested) except -1:
+    cdef int _add_settlements(self, Request request) except -1:
         cdef Settlement call
         cdef dict groups = {}
         cdef list rows = []
         if self.acks:
             request.ack_count = len(self.acks)
-            request.acks = self._ack_rows(nested)
+            request.ack_rows = self._ack_rows()
             for call in self.acks:
                 request.acks_runs = request.acks_runs or call.lease._run_id != 0
-                groups[call.lease.group_id] = None
+                groups[call.lease.group_id] = 0
         if self.others:
             request.other_count = len(self.others)
             request.low, request.high = _min_seq(self.others), _max_seq(self.others)
@@ -371,41 +371,31 @@ cdef class Batch:
                 if call.lease._run_id:
                     request.settles_runs = True
                     rows[-1] += (call.lease._run_id,)
-                groups[call.lease.group_id] = None
+                groups[call.lease.group_id] = 0
                 request.buries = request.buries or call.op == OP_DEAD
+                request.refunds = request.refunds or call.op == OP_UNCLAIM
                 request.defers = request.defers or call.op == OP_DEFER
             request.others = _json(rows)
-        request.settled_groups = _json([(group,) for group in groups])
+        request.settled_groups = groups
         return 0
 
-    cdef object _ack_rows(self, bint nested):
-        # [[seq,token,group],..], plus the turn if it is a run.
-        cdef _JsonRows rows = _JsonRows.__new__(_JsonRows, nested)
+    cdef list _ack_rows(self):
         cdef Settlement call
-        cdef Py_ssize_t place = 0
+        cdef list rows = []
         for call in self.acks:
-            call.position = place
-            place += 1
-            rows.open_row()
-            rows.add_int(call.lease.seq)
-            rows.next_value()
-            rows.add_str(call._token())
-            rows.next_value()
-            rows.add_str(call.lease.group_id)
-            if call.lease._run_id:
-                rows.next_value()
-                rows.add_int(call.lease._run_id)
-            rows.close_row()
-        return rows.end()
+            call.position = len(rows)
+            row = call.lease.seq, call._token(), call.lease.group_id
+            rows.append(row + (call.lease._run_id,) if call.lease._run_id else row)
+        return rows
 
-    cdef int _add_publishes(self, Request request, bint nested, double window) except -1:
+    cdef int _add_publishes(self, Request request, double window) except -1:
         cdef Publish call
         request.publish_count = len(self.publishes)
-        request.publish_groups = _json(list(self.publish_groups.items()))
+        request.priorities = self.publish_groups
         request.has_options = self.has_options
         request.has_dependents = self.has_dependents
         if not self.has_options:
-            request.publishes = self._plain_rows(nested)
+            request.plain_publishes = self.publishes
             return 0
         request.publishes = _json([_full_row(call) for call in self.publishes])
         for call in self.publishes:
@@ -413,21 +403,8 @@ cdef class Batch:
             request.expires = request.expires or call.expires != 0
         if self.dedup_ids:
             request.window = window
-            # The id must be item 5, as in the rows of publish_full.
-            request.dedup_ids = _json([(None,) * 5 + (call.dedup_id,) for call in self.publishes])
+            request.dedup_ids = _json([(None,) * DEDUP_ID + (call.dedup_id,) for call in self.publishes])
         return 0
-
-    cdef object _plain_rows(self, bint nested):
-        # [[group,event],..]
-        cdef _JsonRows rows = _JsonRows.__new__(_JsonRows, nested)
-        cdef Publish call
-        for call in self.publishes:
-            rows.open_row()
-            rows.add_str(call.group)
-            rows.next_value()
-            rows.add_string(PyBytes_AS_STRING(call.data), PyBytes_GET_SIZE(call.data))
-            rows.close_row()
-        return rows.end()
 
     cdef int _name_claims(self, str lane, long long number, str name) except -1:
         # Give each claim set its token.
@@ -443,7 +420,7 @@ cdef class Batch:
     cdef int _add_admin(self, Request request, StatementTexts texts) except -1:
         cdef list parameters = self.admin._parameters(request.lane)
         request.is_admin = True
-        for name in (*ADMIN_STATEMENTS[self.admin.operation], "operate_forget"):
+        for name in (*texts.operations[self.admin.operation], "operate_forget"):
             if name in texts.operate:
                 request.after_claims.append((name, texts.operation(name, parameters)))
         request.outcome = "operate_outcome", texts.operation("operate_outcome", parameters)
@@ -553,6 +530,7 @@ cdef class Batch:
         cdef Publish call
         cdef long long pos = 0
         for call in self.publishes:
+            _preload_operations(self.publishes, pos)
             if known and pos in known:
                 call._succeed(known[pos])
             else:
@@ -610,7 +588,7 @@ cdef object _copy(object error):
     return copied
 
 
-cdef str _json(list rows):
+cdef str _json(object rows):
     return (<bytes>_dumps(rows)).decode()
 
 

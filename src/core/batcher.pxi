@@ -65,6 +65,7 @@ cdef class Batcher:
     cdef readonly Py_ssize_t split_threshold
     cdef Py_ssize_t limit
     cdef dict group_lanes
+    cdef dict last_with_key
     cdef list queues
     cdef OperationQueue shared
     cdef OperationQueue claims
@@ -84,6 +85,7 @@ cdef class Batcher:
         self.split_threshold = split_threshold
         self.max_size = max_size
         self.group_lanes = {}
+        self.last_with_key = {}
         self.queues = [OperationQueue() for _ in range(lanes)]
         self.shared = OperationQueue()
         self.claims = OperationQueue()
@@ -190,7 +192,21 @@ cdef class Batcher:
             self.group_lanes[group] = group_lane
         group_lane.count += 1
         call.group_lane = group_lane
+        if call.kind == IS_PUBLISH and (<Publish>call).key is not None:
+            self._follow_key(<Publish>call)
         return group_lane
+
+    cdef int _follow_key(self, Publish call) except -1:
+        # `if_waiting` looks at all groups, so the order within each group is not enough.
+        cdef Publish last = self.last_with_key.get(call.key)
+        if last is not None and (last.if_waiting or call.if_waiting) and last.group_lane is not call.group_lane:
+            call.follows = last
+        self.last_with_key[call.key] = call
+        return 0
+
+    cdef bint _would_overtake(self, Publish call) except -1:
+        cdef Publish last = call.follows
+        return last is not None and last.batch_number not in (-1, self.batch_number) and not last._is_abandoned()
 
     cdef bint _is_ready(self, Transaction transaction) except -1:
         cdef GroupLane group_lane
@@ -448,6 +464,7 @@ cdef class Batcher:
         # Spread groups over the lanes. Otherwise the first lane takes a part of each and blocks the rest.
         cdef bint is_hashed = shared and batch.lane > 0 and self.lanes > 2 and end - at >= self.split_threshold
         while at < end:
+            _preload_operations(items, at)
             call = <Operation>items[at]
             if call.kind == IS_TRANSACTION:
                 if call._is_abandoned():
@@ -468,7 +485,7 @@ cdef class Batcher:
             if shared:
                 group_lane.unassigned -= 1
                 if group_lane.lane == NO_LANE:
-                    group_lane.lane = self._hashed_lane(group_lane) if is_hashed else batch.lane
+                    group_lane.lane = self._hashed_lane(call) if is_hashed else batch.lane
                 if group_lane.lane != batch.lane:
                     (<OperationQueue>self.queues[group_lane.lane]).append(call)
                     continue
@@ -487,8 +504,11 @@ cdef class Batcher:
         queue.cut(at, kept)
         return at == end
 
-    cdef int _hashed_lane(self, GroupLane group_lane) except -1:
-        # Return the lane of a group for when many publishes wait.
+    cdef int _hashed_lane(self, Operation call) except -1:
+        # Return the lane of a group for when many publishes wait. Those that may follow each other share one.
+        cdef GroupLane group_lane = call.group_lane
+        if call.kind == IS_PUBLISH and (<Publish>call).if_waiting:
+            return 1
         return <int>(1 + <size_t><Py_ssize_t>hash(group_lane.group) % <size_t>(self.lanes - 1))
 
     cdef bint _try_add(self, Batch batch, Operation call, GroupLane group_lane) except -1:
@@ -504,8 +524,9 @@ cdef class Batcher:
         # Only one publish per dedup id may be in flight over all lanes. The first one wins.
         if publish.dedup_id is not None and publish.dedup_id in self.dedup_ids:
             return False
-        if not batch.takes_publish(publish):
+        if not batch.takes_publish(publish) or self._would_overtake(publish):
             return False
+        publish.batch_number = self.batch_number
         batch.add_publish(publish, group_lane.phase == PHASE_PUBLISH)
         if publish.dedup_id is not None:
             self.dedup_ids.add(publish.dedup_id)
@@ -563,6 +584,14 @@ cdef class Batcher:
         group_lane.count -= 1
         if group_lane.count == 0:
             del self.group_lanes[group_lane.group]
+        if call.kind == IS_PUBLISH and (<Publish>call).key is not None:
+            self._leave_key(<Publish>call)
+        return 0
+
+    cdef int _leave_key(self, Publish call) except -1:
+        call.follows, call.batch_number = None, -1
+        if self.last_with_key.get(call.key) is call:
+            del self.last_with_key[call.key]
         return 0
 
     def drain(self):

@@ -42,6 +42,9 @@ cdef class ClaimFuture:
         return type(self.inner)
 
     def __getattr__(self, name):
+        # A method `close` would always make this class a coroutine. call_future.py decides whether it is one.
+        if name == "close":
+            return self._close
         # gather() and other asyncio functions also read private attributes.
         return getattr(self.inner, name)
 
@@ -77,7 +80,7 @@ cdef class ClaimFuture:
         self._gc_track()
         raise _error_of(kind, value, trace)
 
-    def close(self):
+    def _close(self):
         """Drop the claim."""
         self.drop()
 

@@ -5,11 +5,6 @@ cdef enum:
     MOST_MERGED = 256
     # Clients send larger claims to the database themselves.
     MOST_CLAIMED = 256
-    # The length of the rows of publish_plain and publish_full.
-    PLAIN_ROW = 2
-    FULL_ROW = 8
-    # With if_waiting and expires.
-    LONG_ROW = 10
 
 
 cdef object _raw(object text):
@@ -20,6 +15,18 @@ cdef str _text(object rows):
     return None if rows is None else _json(rows)
 
 
+cdef bint _is_list_of_names(object names) except -1:
+    return type(names) is list and {type(name) for name in names} == {str}
+
+
+cdef Publish _plain_publish(group, event):
+    cdef Publish call = Publish.__new__(Publish)
+    if type(group) is not str or type(event) is not str:
+        raise ValueError("the rows of the messages are not what they should be")
+    call.group, call.data = group, event.encode()
+    return call
+
+
 def encode_request(Request request not None):
     """Return a request as JSON, for a hub. Its texts must be plain, not those for HTTP.
 
@@ -27,11 +34,17 @@ def encode_request(Request request not None):
         TypeError: a user's statement has bytes as a parameter.
     """
     cdef ClaimSet one
+    cdef Publish call
+    settled = None if request.settled_groups is None else [(group,) for group in request.settled_groups]
+    groups = list(request.priorities.items()) if request.priorities else None
+    publishes = _raw(request.publishes)
+    if request.plain_publishes:
+        publishes = [(call.group, call.text) for call in request.plain_publishes]
     return _dumps([
         request.lane, request.number,
-        _raw(request.acks), _raw(request.others), _raw(request.settled_groups), request.low, request.high,
+        request.ack_rows, _raw(request.others), settled, request.low, request.high,
         [request.acks_runs, request.settles_runs, request.buries, request.defers],
-        _raw(request.publishes), _raw(request.publish_groups), request.has_options, request.has_dependents,
+        publishes, groups, request.has_options, request.has_dependents,
         _raw(request.dedup_ids), request.window,
         [(one.visibility, one.min_priority, one.limit, one.run, one.group_filter, one.token) for one in request.claims],
         request.cleanup_priority, request.after_claims, request.needed_acks, request.needed_others, request.new_ids])
@@ -56,13 +69,19 @@ def decode_request(list fields not None):
         # SQLite would end the name there, and it could be the lane of another client.
         raise ValueError("the name of the lane has a NUL character")
     request.settled_seqs = {row[0] for row in (acks or []) + (others or [])}
-    request.acks, request.ack_count = _text(acks), len(acks or ())
+    request.ack_rows, request.ack_count = acks, len(acks or ())
+    for row in acks or ():
+        if type(row[0]) is not int or type(row[1]) is not str or type(row[2]) is not str:
+            raise ValueError("the rows of the acks are not what they should be")
     request.others, request.other_count = _text(others), len(others or ())
-    request.settled_groups, request.low, request.high = _text(settled), low, high
+    request.settled_groups = None if settled is None else {row[0]: 0 for row in settled}
+    request.low, request.high = low, high
     request.acks_runs, request.settles_runs, request.buries, request.defers = flags
-    request.publishes, request.publish_count = _text(publishes), len(publishes or ())
+    request.refunds = any([row[SETTLE_OP] == OP_UNCLAIM for row in others or ()])
+    request.publish_count = len(publishes or ())
     request.priorities = dict(groups or ())
-    request.publish_groups = _text(groups)
+    if any([type(group) is not str for group in (*request.priorities, *(request.settled_groups or ()))]):
+        raise ValueError("the groups are not what they should be")
     request.has_options, request.has_dependents = has_options, has_dependents
     request.dedup_ids, request.window = _text(ids), window
     if request.other_count and not (type(low) is int and type(high) is int and -(1 << 63) <= low <= high < (1 << 63)):
@@ -75,6 +94,10 @@ def decode_request(list fields not None):
         if is_long:
             request.if_waiting = max(request.if_waiting, row[IF_WAITING])
             request.expires = request.expires or row[EXPIRES] is not None
+    if request.has_options:
+        request.publishes = _text(publishes)
+    else:
+        request.plain_publishes = [_plain_publish(group, event) for group, event in publishes or ()]
     if ids is not None and len(ids) != request.publish_count:
         raise ValueError("the dedup ids are not what they should be")
     for visibility, min_priority, limit, run, only, token in claims:
@@ -86,6 +109,8 @@ def decode_request(list fields not None):
         if (f":{request.lane}.{request.number}." not in one.token or not 0 <= one.min_priority < 5
                 or not 0 < one.limit <= MOST_CLAIMED or (one.group_filter is not None and len(one.group_filter) != 2)):
             raise ValueError("a claim is not what it should be")
+        if one.group_filter is not None and not _is_list_of_names(_loads(one.group_filter[1])):
+            raise ValueError("the groups of a claim are not what they should be")
         hash(one._key())
         request.claims.append(one)
     request.cleanup_priority = None if tidy is None else int(tidy)

@@ -1,6 +1,6 @@
-# Writes rows as the JSON text that a statement takes as its parameter.
+# Writes plain messages as the JSON object that a statement takes as its parameter.
 #
-# The request is JSON too, so strings in the rows are escaped twice. This code does both in one pass.
+# The request is JSON too, so strings in the object are escaped twice. This code does both in one pass.
 
 from cpython.mem cimport PyMem_Free, PyMem_Malloc, PyMem_Realloc
 
@@ -35,8 +35,8 @@ _set_escapes()
 
 
 @cython.final
-cdef class _JsonRows:
-    """A writer of rows as JSON text. With `nested`, the text is a JSON string for a request body."""
+cdef class _JsonObject:
+    """A writer of a JSON object whose keys may repeat. With `nested`, the text is a JSON string for a request body."""
 
     cdef char* data
     cdef Py_ssize_t size
@@ -50,7 +50,7 @@ cdef class _JsonRows:
         self.data = <char*>PyMem_Malloc(self.room)
         if self.data == NULL:
             raise MemoryError()
-        self._put(b'"[' if nested else b"[", 2 if nested else 1)
+        self._put(b'"{' if nested else b"{", 2 if nested else 1)
         self.first = True
 
     def __dealloc__(self):
@@ -72,31 +72,12 @@ cdef class _JsonRows:
         self.size += size
         return 0
 
-    cdef int open_row(self) except -1:
-        if self.first:
-            self.first = False
-            return self._put(b"[", 1)
-        return self._put(b",[", 2)
-
-    cdef int next_value(self) except -1:
-        return self._put(b",", 1)
-
-    cdef int close_row(self) except -1:
-        return self._put(b"]", 1)
-
-    cdef int add_int(self, long long value) except -1:
-        cdef char digits[20]
-        cdef int at = 20
-        cdef unsigned long long left = -<unsigned long long>value if value < 0 else value
-        while True:
-            at -= 1
-            digits[at] = <char>(48 + left % 10)
-            left //= 10
-            if left == 0:
-                break
-        if value < 0:
-            self._put(b"-", 1)
-        return self._put(digits + at, 20 - at)
+    cdef int add_key(self, str key) except -1:
+        if not self.first:
+            self._put(b",", 1)
+        self.first = False
+        self.add_str(key)
+        return self._put(b":", 1)
 
     cdef int add_str(self, str text) except -1:
         cdef Py_ssize_t size
@@ -132,7 +113,17 @@ cdef class _JsonRows:
     cdef object end(self):
         """Return the parameter."""
         if not self.nested:
-            self._put(b"]", 1)
+            self._put(b"}", 1)
             return self.data[:self.size].decode("utf-8")
-        self._put(b']"', 2)
+        self._put(b'}"', 2)
         return _Fragment(PyBytes_FromStringAndSize(self.data, self.size))
+
+
+cdef object _events_by_group(list calls, bint nested):
+    # {group:event,..}
+    cdef _JsonObject events = _JsonObject.__new__(_JsonObject, nested)
+    cdef Publish call
+    for call in calls:
+        events.add_key(call.group)
+        events.add_string(PyBytes_AS_STRING(call.data), PyBytes_GET_SIZE(call.data))
+    return events.end()

@@ -33,6 +33,7 @@ cdef class SharedExpiry:
     """The expiry time of a run. Its leases share it because they are extended together."""
 
     cdef double ends_at
+    cdef long long first_seq
 
 
 # An event may contain another lease. The trashcan frees a long chain of them without deep recursion.
@@ -58,6 +59,8 @@ cdef class Lease:
     cdef readonly long long rank
     cdef readonly long long fence
     cdef double _expires_at
+    # When the message expires unless a handler gets it. 0 means never.
+    cdef double _message_expiry
     cdef readonly object published_at
     cdef readonly str key
     cdef object _raw
@@ -119,7 +122,7 @@ cdef class Lease:
     def raw(self):
         """The event exactly as it was encoded (str)."""
         if self._raw is None:
-            self._raw = _dumps(self._event).decode()
+            self._raw = dump_json(self._event).decode()
         return self._raw
 
     @property
@@ -192,9 +195,15 @@ cdef class Lease:
 
     def __reduce__(self):
         # The decoder may not be picklable, so decode now and pickle the event.
-        if not self._decoded and self._decode is not _loads:
+        if not self._decoded and self._decode is not load_json:
             self.event
         return _lease_from_state, (self._state(),)
+
+
+def has_expired(Lease lease not None):
+    """Return whether the `expires` of a message has passed since its first claim, so that no handler must get it."""
+    # JSON may have rounded the time. If the database disagreed, the message would be claimed again and again.
+    return lease._message_expiry != 0 and <double>lease._clock() > lease._message_expiry + 1e-5
 
 
 def worker_of_token(str token not None):
@@ -204,7 +213,7 @@ def worker_of_token(str token not None):
 
 
 cdef long long _run_id_of(str token) except -1:
-    # Return the number after the "+" in a run's token (see queue.sql), or 0.
+    # Return the number after the "+" in a run's token (see sql/queue/runs.sql), or 0.
     name, plus, turn = token.rpartition("+")
     if not plus or not (turn.isascii() and turn.isdigit()) or len(turn) > 18:
         return 0
@@ -214,7 +223,7 @@ cdef long long _run_id_of(str token) except -1:
 def _lease_from_state(state):
     cdef Lease lease = Lease.__new__(Lease)
     _fill_lease(lease, state)
-    lease._decode = _loads
+    lease._decode = load_json
     return lease
 
 
@@ -232,17 +241,7 @@ cdef void _fill_lease(Lease lease, tuple state) except *:
     lease._run_id = _run_id_of(lease.token)
 
 
-# The stored fields of a message, in the order in which all reads return them (the fragment `fields` in queue.sql).
-FIELDS = ("seq", "group_id", "event", "rank", "headers", "published_at", "key")
-
-cdef enum:
-    SEQ, GROUP_ID, EVENT, RANK, HEADERS, PUBLISHED_AT, KEY
-    # A claim also returns these. The last one belongs to runs.
-    ATTEMPTS, LOCK_EXPIRY, PRIORITY, TURN, CLAIMED_FIELDS
-    DUE = CLAIMED_FIELDS
-
-
-cdef Lease _lease_from_row(list row, str token, object decode, object clock):
+cdef Lease _lease_from_row(list row, str token, object decode, object clock, bint of_run=False):
     cdef Lease lease = Lease.__new__(Lease)
     lease.seq = row[SEQ]
     lease.group_id = row[GROUP_ID]
@@ -255,6 +254,8 @@ cdef Lease _lease_from_row(list row, str token, object decode, object clock):
     lease._expires_at = row[LOCK_EXPIRY]
     lease.priority = 0 if row[PRIORITY] is None else row[PRIORITY]
     lease.fence = 0 if row[TURN] is None else row[TURN]
+    if lease.attempts == 1 and len(row) > MESSAGE_EXPIRY + of_run:
+        lease._message_expiry = row[MESSAGE_EXPIRY + of_run] or 0.0
     lease.token = token
     lease._decode = decode
     lease._clock = clock
@@ -270,12 +271,13 @@ cdef list _run_from_rows(list rows, str token, object decode, object clock):
     cdef list leases
     if rows:
         token = f"{token}{(<list>rows[0])[TURN]}"
-    leases = [_lease_from_row(row, token, decode, clock) for row in rows]
+    leases = [_lease_from_row(row, token, decode, clock, True) for row in rows]
     for lease in leases:
         lease._run_id = lease.fence
         lease._term = term
     if leases:
         term.ends_at = lease._expires_at
+        term.first_seq = (<Lease>leases[0]).seq
     return leases
 
 

@@ -1,21 +1,5 @@
 # The operations of a batch.
 
-# The statements settle_verdict and settle_apply in queue.sql use these numbers.
-cdef enum:
-    OP_ACK = 0
-    OP_NACK = 1
-    OP_PARK = 2
-    OP_DEFER = 3
-    OP_EXTEND = 4
-    OP_DEAD = 5
-    OP_UNCLAIM = 6
-
-# What happens to a publish if a message with its key waits. The statements publish_.. in queue.sql use these numbers.
-cdef enum:
-    ALWAYS_PUBLISH = 0
-    SKIP = 1
-    REPLACE = 2
-
 # The kind of an operation. It is a number because it is checked often.
 cdef enum:
     IS_PUBLISH
@@ -24,7 +8,6 @@ cdef enum:
     IS_TRANSACTION
     IS_ADMIN
 
-ACK, NACK, PARK, DEFER, EXTEND, DEAD, UNCLAIM = range(7)
 cdef tuple _OPERATION_NAMES = ("ack", "nack", "nack", "defer", "extend", "dead-letter", "unclaim")
 
 
@@ -235,7 +218,7 @@ cdef class Operation:
 cdef class Publish(Operation):
     """A message to publish. Its fields are valid.
 
-    `if_waiting` is one of the numbers above, `expires` the seconds from the due time, or 0 if the message never expires.
+    `if_waiting` is one of the numbers in wire.pxi, `expires` the seconds from the due time, or 0 if the message never expires.
     """
 
     cdef readonly str group
@@ -250,6 +233,9 @@ cdef class Publish(Operation):
     cdef readonly double expires
     cdef readonly Py_ssize_t size
     cdef Settlement ack
+    # The earlier publish with its key that it must not overtake, and the number of its own batch. -1: it has ended.
+    cdef Publish follows
+    cdef long long batch_number
 
     def __cinit__(self):
         self.kind = IS_PUBLISH
@@ -324,7 +310,7 @@ cdef class Settlement(Operation):
 
     cdef str _token(self):
         # Parked messages have no token.
-        return "" if self.lease.token == "__parked__" else self.lease.token
+        return "" if self.lease.token == PARKED else self.lease.token
 
     cdef int _fail_lost(self, bint out_of_order=False) except -1:
         self.out_of_order = out_of_order
@@ -341,7 +327,8 @@ cdef class Claim(Operation):
     """A claim of the first message of up to `limit` groups, or of a run of up to `limit` messages.
 
     If `wants_list`, the result is a list, else a single lease. `group_filter` limits the groups:
-    ("list", JSON list of groups), ("prefix", JSON list of two bounds) or None.
+    ("list", JSON list of groups), ("prefix", JSON list of two bounds) or None. The dispatcher changes "prefix" to
+    "indexed" if the prefix has an index.
 
     `deadline` is when the current request times out. The caller waits for a message until `wait_until`, and for the whole
     call until `call_deadline`. `has_polled` is True after a poll has found no message for it. `applied` is True if an earlier
@@ -354,7 +341,7 @@ cdef class Claim(Operation):
     cdef readonly Py_ssize_t limit
     cdef readonly bint wants_list
     cdef readonly bint run
-    cdef readonly tuple group_filter
+    cdef public tuple group_filter
     cdef public double wait_until
     cdef public double call_deadline
     cdef public bint has_polled
@@ -406,9 +393,45 @@ cdef class Claim(Operation):
         return [] if self.wants_list else None
 
 
+cdef extern from *:
+    """
+    #if defined(__GNUC__)
+    #define rqfast_preload(p) (__builtin_prefetch(p), __builtin_prefetch((char*)(p) + 64))
+    #else
+    #define rqfast_preload(p) ((void)0)
+    #endif
+    """
+    # Ask the processor to load the start of an object into its cache.
+    void preload "rqfast_preload"(void* address)
+    PyObject* borrowed_item "PyList_GET_ITEM"(object items, Py_ssize_t at)
+
+cdef enum:
+    LOOK_AHEAD = 6
+
+
+cdef inline void _preload_operations(list calls, Py_ssize_t at) noexcept:
+    # Operations leave the processor's cache while they wait. A loop that is at position `at` loads the next ones early.
+    cdef PyObject* call
+    if at + 2 * LOOK_AHEAD >= len(calls):
+        return
+    call = borrowed_item(calls, at + 2 * LOOK_AHEAD)
+    preload(call)
+    preload(<char*>call + 128)
+    call = borrowed_item(calls, at + LOOK_AHEAD)
+    preload(<PyObject*>(<Operation>call).future)
+    preload(<PyObject*>(<Operation>call).group_lane)
+    if (<Operation>call).kind == IS_PUBLISH:
+        preload(<PyObject*>(<Publish>call).group)
+        preload(<PyObject*>(<Publish>call).data)
+
+
 def unclaim(Lease lease not None):
-    """Return a settlement that unclaims a lease. Nobody waits for its result."""
-    call = Settlement(lease, OP_UNCLAIM)
+    """Return a settlement that unclaims a lease that nobody has used. Nobody waits for its result.
+
+    With the turn of its claim, it refunds that claim to the rates of its limits. The rest of a run refunds nothing.
+    """
+    is_whole_claim = lease._term is None or lease._term.first_seq == lease.seq
+    call = Settlement(lease, OP_UNCLAIM, lease.fence if is_whole_claim else 0)
     call.deadline = float("inf")
     return call
 

@@ -1,46 +1,40 @@
 # Program: the statements of one transaction, made from the requests of one or more lanes. Only a hub merges several.
 
-# Statement names, indexed by the enum below.
-STATEMENTS = (
-    "lane_step", "lane_step_publishing", "clock_step", "ack_verdict", "guard", "ack_delete", "settle_verdict",
-    "dead_insert", "dead_delete", "settle_apply", "groups_ready", "groups_drain", "publish_plain", "publish_groups",
-    "dedup_prune", "dedup_take", "dedup_guard", "publish_full", "publish_full_groups", "dedup_seqs",
-    "dedup_seqs_again",
-    "publish_waiting", "publish_fence", "publish_replace", "publish_expires", "publish_timer", "wake_due",
-    "limit_free", "limit_places", "limit_next", "limit_full", "limit_again",
-    "claim_any", "claim_1", "claim_2", "claim_3", "claim_4", "claim_heads", "claim_read", "tidy", "tidy_high",
-    "outcome", "outcome_high", "outcome_again",
-    "run_claim", "run_read", "run_acks", "run_ack_verdict", "run_settle_verdict", "run_rest", "run_extend",
-    "claim_list", "claim_prefix",
-    "lanes_step", "lanes_claim_heads", "lanes_lost",
-    "single_clock", "single_publish", "single_group", "single_ack", "single_end", "single_outcome",
-)
-
-cdef enum:
+# The statements of sql/queue/ that the core sends.
+cpdef enum _Statement:
     LANE_STEP, LANE_STEP_PUBLISHING, CLOCK_STEP, ACK_VERDICT, GUARD, ACK_DELETE, SETTLE_VERDICT
     DEAD_INSERT, DEAD_DELETE, SETTLE_APPLY, GROUPS_READY, GROUPS_DRAIN, PUBLISH_PLAIN, PUBLISH_GROUPS
     DEDUP_PRUNE, DEDUP_TAKE, DEDUP_GUARD, PUBLISH_FULL, PUBLISH_FULL_GROUPS, DEDUP_SEQS, DEDUP_SEQS_AGAIN
-    PUBLISH_WAITING, PUBLISH_FENCE, PUBLISH_REPLACE, PUBLISH_EXPIRES, PUBLISH_TIMER, WAKE_DUE
-    LIMIT_FREE, LIMIT_PLACES, LIMIT_NEXT, LIMIT_FULL, LIMIT_AGAIN
+    PUBLISH_WAITING, PUBLISH_EXPIRES, PUBLISH_TIMER, WAKE_DUE
+    # `Program._serve_lines` sends all from M_RUNNING to LEAVING_DO.
+    M_RUNNING, OCCUPIED, ROOM, LIMIT_CLAIM_DROP, LIMIT_CLAIM, LIMIT_REFUSE_DROP, LIMIT_REFUSE, LIMIT_FREE_DROP, LIMIT_FREE
+    G_LINE, OPENING, OPENING_DO, LEAVING, LEAVING_DO
+    LINE_PICK, LINE_GATHER, LINE_OPEN, LINE_CLOSE, ASK_PASSED, ASK_LIST, ASK_PREFIX, ASK_INDEXED, ASK_END, LIMIT_REFUND
     CLAIM_ANY, CLAIM_1, CLAIM_2, CLAIM_3, CLAIM_4, CLAIM_HEADS, CLAIM_READ, TIDY, TIDY_HIGH
     OUTCOME, OUTCOME_HIGH, OUTCOME_AGAIN
     RUN_CLAIM, RUN_READ, RUN_ACKS, RUN_ACK_VERDICT, RUN_SETTLE_VERDICT, RUN_REST, RUN_EXTEND
-    CLAIM_LIST, CLAIM_PREFIX
+    CLAIM_LIST, CLAIM_PREFIX, WAKE_INDEXED, CLAIM_INDEXED, CLAIM_INDEXED_HIGH
+    RETURNED_EXPIRE, RETURNED_DELETE
     LANES_STEP, LANES_CLAIM_HEADS, LANES_LOST
     SINGLE_CLOCK, SINGLE_PUBLISH, SINGLE_GROUP, SINGLE_ACK, SINGLE_END, SINGLE_OUTCOME
+    STORED_MESSAGE, STORED_PUBLISH, STORED_ACK, STORED_ACK_FIRST, STORED_TURN
+    STORED_CLAIM_ANY, STORED_CLAIM_LIST, STORED_CLAIM_PREFIX, STORED_CLAIM_INDEXED
+
+STATEMENTS = tuple([name.lower() for name in _Statement.__members__])
 
 cdef enum:
     # How many more groups a claim marks as claimable than it wants.
     EXTRA_GROUPS_TO_WAKE = 256
-    # Where a row of publish_full names the ack that it depends on. The last two values are in some rows only.
-    TIED_ACK = 6
-    IF_WAITING = 8
-    EXPIRES = 9
-    # Added to the hint. See the fragment extra_hint in sql/queue.sql.
-    TIMER_DUE = 1024
-    GROUPS_WAIT = 2048
-    TRY_NEXT = 4096
     HIGHEST_PRIORITY = 4
+    # When a line has needed a request, this many more serve the lines too. That saves a second request after each ack.
+    LINE_REQUESTS = 16
+    # Else one does after this many replies, so that a busy worker asks for its groups too.
+    QUIET_REPLIES = 16
+
+
+def for_prefix(str text not None, str bounds not None):
+    """Return a statement with the length of a prefix as a number, without which SQLite would not use its index."""
+    return text.replace("length(?3->>0)", str(len(_loads(bounds)[0])))
 
 
 @cython.final
@@ -48,39 +42,56 @@ cdef class StatementTexts:
     """The SQL statements of one queue, as plain text for SQLite or as encoded JSON for HTTP.
 
     `operate` has those of admin operations, without `limit_old` if legacy workers cannot reach the queue. Each gets the
-    common parameters up to the last one it names. `groups_wait` is True if the last reply said that groups wait for a
-    limit. Then claims have more statements.
+    common parameters up to the last one it names. `operations` has the names of each operation's statements, in order.
+
+    It also remembers what replies have said about the lines of limits, which decides the statements of the next claims.
     """
 
     cdef list texts
     cdef readonly bint as_json
     cdef dict operate
-    cdef bint groups_wait
+    cdef dict operations
+    cdef dict statements
+    # How many more requests with claims serve the lines.
+    cdef int line_requests
+    # True if the last of them succeeded, so that the database has the objects of sql/queue/lines.sql.
+    cdef bint has_line_objects
+    cdef int quiet_replies
+    # How many more publishes may leave out `outcome`, and until when (stored.pxi).
+    cdef int outcomes_to_skip
+    cdef double next_outcome_at
 
-    def __init__(self, dict statements, bint as_json, dict operate=None):
+    def __init__(self, dict statements, bint as_json, dict operate=None, dict operations=None):
         self.as_json = as_json
+        self.statements = statements
+        self.operations = operations or {}
         self.texts = [_Fragment(_dumps(statements[name])) if as_json else statements[name] for name in STATEMENTS]
         self.operate = {
             name: (_Fragment(_dumps(text)) if as_json else text, max(map(int, re.findall(r"\?(\d)", text)), default=0))
-            for name, text in (operate or {}).items()
+            for name, text in (statements | operate if operate else {}).items()
         }
 
     cdef list operation(self, str name, list parameters):
         text, count = self.operate[name]
         return [text] + parameters[:count]
 
-    cdef object take_hint(self, object hint):
+    cdef object take_hint(self, object hint, bint found_too_few):
         # Return the hint without what it says of limits. If the next group can be tried, there may be work for any claim.
         if hint is None:
             return None
-        self.groups_wait = hint + 1 >= GROUPS_WAIT
+        if hint + 1 < GROUPS_WAIT:
+            self.line_requests = 0
+        elif hint + 1 >= TRY_NEXT or found_too_few:
+            self.line_requests = LINE_REQUESTS
+        elif not self.line_requests:
+            self.quiet_replies = (self.quiet_replies + 1) % QUIET_REPLIES
+            self.line_requests = self.quiet_replies == 0
         priority = (hint + 1) % TIMER_DUE - 1
         if hint + 1 >= TRY_NEXT:
             priority = max(priority, HIGHEST_PRIORITY)
         return priority + ((hint + 1) & TIMER_DUE)
 
 
-@cython.final
 cdef class Program:
     """The statements of one transaction, for one or more requests."""
 
@@ -93,6 +104,17 @@ cdef class Program:
     cdef str dedup_ids
     # One (slot, claim sets) for each statement that returns leases.
     cdef list claim_slots
+    cdef bint serves_lines
+
+    cdef int _start(self, StatementTexts texts, list requests) except -1:
+        self.texts = texts
+        self.requests = requests
+        self.names = []
+        self.sql = []
+        self.lane = (<Request>requests[0]).lane
+        self.dedup_slot = -1
+        self.claim_slots = []
+        return 0
 
     def statements(self, double now):
         """Return the statements, each as [text, *parameters].
@@ -108,6 +130,11 @@ cdef class Program:
         self.names.append(STATEMENTS[statement])
         self.sql.append([self.texts.texts[statement]] + parameters)
         return 0
+
+    cdef int _add_indexed(self, int statement, list parameters) except -1:
+        # The third parameter has the bounds of the prefix.
+        name = STATEMENTS[statement]
+        return self._add_all([(name, [for_prefix(self.texts.statements[name], parameters[2])] + parameters)])
 
     cdef int _add_all(self, list statements) except -1:
         for name, statement in statements:
@@ -138,13 +165,14 @@ cdef class Program:
         return 0
 
     cdef int _settle(self) except -1:
-        cdef list acks = [], others = [], groups = [], low = [], high = [], needed_acks = [], needed_others = []
-        cdef bint acks_runs = False, settles_runs = False, buries = False
+        cdef list acks = [], others = [], low = [], high = [], needed_acks = [], needed_others = []
+        cdef dict groups = {}
+        cdef bint acks_runs = False, settles_runs = False, buries = False, refunds = False
         cdef Py_ssize_t acks_before = 0, others_before = 0
         cdef Request request
         for request in self.requests:
             if request.ack_count:
-                acks.append(request.acks)
+                acks += request.ack_rows
                 acks_runs = acks_runs or request.acks_runs
                 needed_acks += [place + acks_before for place in request.needed_acks]
                 acks_before += request.ack_count
@@ -156,36 +184,47 @@ cdef class Program:
                 high.append(request.high)
                 settles_runs = settles_runs or request.settles_runs
                 buries = buries or request.buries
+                refunds = refunds or request.refunds
             if request.settled_groups is not None:
-                groups.append(request.settled_groups)
+                groups.update(request.settled_groups)
+        if not (acks or others or needed_acks or needed_others):
+            return 0
+        names = _json(groups)
         if acks:
-            rows = _join(acks)
-            self._add(ACK_VERDICT, [rows, self.lane])
+            seqs = _json([row[0] for row in acks])
+            self._add(ACK_VERDICT, [seqs, self.lane, _by_token(acks)])
             if acks_runs:
+                rows = _json(acks)
                 self._add(RUN_ACKS, [rows, self.lane])
                 self._add(RUN_ACK_VERDICT, [rows, self.lane])
-            self._add(ACK_DELETE, [rows, self.lane])
+            self._add(ACK_DELETE, [seqs, self.lane, names])
         if others:
             rows = _join(others)
             self._add(SETTLE_VERDICT, [rows, self.lane])
             if settles_runs:
                 self._add(RUN_SETTLE_VERDICT, [rows, self.lane])
                 self._add(RUN_REST, [rows, self.lane])
+            if refunds:
+                self._add(LIMIT_REFUND, [rows, self.lane])
             if buries:
                 self._add(DEAD_INSERT, [rows, self.lane])
                 self._add(DEAD_DELETE, [rows, self.lane])
             self._add(SETTLE_APPLY, [rows, self.lane, min(low), max(high)])
             if settles_runs:
                 self._add(RUN_EXTEND, [rows, self.lane])
+            if refunds or settles_runs:
+                self._add(RETURNED_EXPIRE, [rows])
+                self._add(RETURNED_DELETE, [rows])
         if needed_acks or needed_others:
             self._add(GUARD, [self.lane, _json(needed_acks), _json(needed_others)])
         if groups:
-            self._add(GROUPS_READY, [_join(groups)])
+            self._add(GROUPS_READY, [names])
             self._add(GROUPS_DRAIN, [])
         return 0
 
     cdef int _publish(self) except -1:
-        cdef list messages = [], groups = [], ids = [], new_ids = []
+        cdef list messages = [], ids = [], new_ids = []
+        cdef dict groups = {}
         cdef bint has_options = False, dedups = False, expires = False
         cdef int if_waiting = ALWAYS_PUBLISH
         cdef double window = 0.0
@@ -193,8 +232,11 @@ cdef class Program:
         cdef Request request
         for request in self.requests:
             if request.publish_count:
+                groups.update(request.priorities)
+            if request.plain_publishes:
+                messages += request.plain_publishes
+            elif request.publish_count:
                 messages.append(_shift_acks(request.publishes, acks) if request.has_dependents and acks else request.publishes)
-                groups.append(request.publish_groups)
                 has_options = request.has_options
                 if_waiting = max(if_waiting, request.if_waiting)
                 expires = expires or request.expires
@@ -207,25 +249,22 @@ cdef class Program:
             acks += request.ack_count
         if not messages:
             return 0
-        rows, names = _join(messages), _join(groups)
+        names = _json(groups)
         if not has_options:
-            self._add(PUBLISH_PLAIN, [rows, self.lane])
+            self._add(PUBLISH_PLAIN, [_events_by_group(messages, self.texts.as_json)])
             self._add(PUBLISH_GROUPS, [names])
             return 0
+        rows = _join(messages)
         if dedups:
             self._add(DEDUP_PRUNE, [])
             self._add(DEDUP_TAKE, [rows, self.lane, window])
             if new_ids:
                 self._add(DEDUP_GUARD, [rows, self.lane, _json(new_ids)])
-        if if_waiting:
-            self._add(PUBLISH_WAITING, [rows, self.lane])
-            self._add(PUBLISH_FENCE, [rows, self.lane])
-        self._add(PUBLISH_FULL, [rows, self.lane])
-        if expires:
+        self._add(PUBLISH_WAITING if if_waiting else PUBLISH_FULL, [rows, self.lane])
+        if expires and not if_waiting:
             self._add(PUBLISH_EXPIRES, [rows, self.lane])
+        if expires:
             self._add(PUBLISH_TIMER, [rows])
-        if if_waiting == REPLACE:
-            self._add(PUBLISH_REPLACE, [rows, self.lane])
         self._add(PUBLISH_FULL_GROUPS, [names])
         self._add(GROUPS_READY, [names])
         if dedups:
@@ -239,27 +278,25 @@ cdef class Program:
         cdef Request request
         cdef ClaimSet first, one
         cdef list sets
-        cdef Py_ssize_t wanted = 0, limit
+        cdef Py_ssize_t wanted, limit
         for request in self.requests:
             for one in request.claims:
-                wanted += one.limit
                 shared.setdefault(one._key(), []).append(one)
         if not shared:
             return 0
-        self._add(WAKE_DUE, [wanted + EXTRA_GROUPS_TO_WAKE])
-        if self.texts.groups_wait:
-            self._add(LIMIT_FREE, [])
-            self._add(LIMIT_PLACES, [])
-            self._add(LIMIT_NEXT, [])
-            self._add(LIMIT_FULL, [])
-        for sets in shared.values():
-            first = sets[0]
-            limit = 1 if first.run else sum([(<ClaimSet>one).limit for one in sets])
-            if first.group_filter is None:
-                self._add(CLAIM_ANY + first.min_priority, [limit, first.visibility])
-            else:
-                self._add(CLAIM_LIST if first.group_filter[0] == "list" else CLAIM_PREFIX,
-                          [limit, first.visibility, first.group_filter[1], first.min_priority])
+        # Each statement has its first claim set, and the number of groups that it takes.
+        choices = [(sets[0], _groups_wanted(sets)) for sets in shared.values()]
+        wanted = sum([limit for _, limit in choices])
+        self.serves_lines = self.texts.line_requests > 0
+        indexed = [first.group_filter[1] for first, _ in choices if first._kind() == "indexed"]
+        if self.serves_lines or len(indexed) < len(choices):
+            self._add(WAKE_DUE, [wanted + EXTRA_GROUPS_TO_WAKE])
+        for bounds in dict.fromkeys(indexed):
+            self._add_indexed(WAKE_INDEXED, [wanted + EXTRA_GROUPS_TO_WAKE, None, bounds])
+        if self.serves_lines:
+            self._serve_lines(choices, wanted)
+        for sets, (first, limit) in zip(shared.values(), choices):
+            self._choose_groups(first, limit)
             self.claim_slots.append((len(self.sql), sets))
             if first.run:
                 self._add(RUN_CLAIM, [first.token, first.visibility, first.limit])
@@ -267,9 +304,51 @@ cdef class Program:
                 self._add(CLAIM_HEADS, [first.token, first.visibility])
             else:
                 self._add(LANES_CLAIM_HEADS, [_json(_in_turn(sets)), first.visibility])
-        if self.texts.groups_wait:
-            self._add(LIMIT_AGAIN, [])
+        if self.serves_lines:
+            self._add(LINE_CLOSE, [])
+            self._add(ASK_END, [])
         return 0
+
+    cdef int _choose_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
+        kind = claims._kind()
+        if kind is None:
+            return self._add(CLAIM_ANY + claims.min_priority, [count, claims.visibility])
+        parameters = [count, claims.visibility, claims.group_filter[1], claims.min_priority]
+        if kind != "indexed":
+            return self._add(CLAIM_LIST if kind == "list" else CLAIM_PREFIX, parameters)
+        if claims.min_priority:
+            return self._add_indexed(CLAIM_INDEXED_HIGH, parameters)
+        return self._add_indexed(CLAIM_INDEXED, parameters[:3])
+
+    cdef int _serve_lines(self, list choices, Py_ssize_t wanted) except -1:
+        # See sql/queue/lines.sql.
+        cdef ClaimSet claims
+        cdef dict asks = {}
+        cdef list names = []
+        cdef int statement
+        self.texts.line_requests -= 1
+        if not self.texts.has_line_objects:
+            for statement in range(M_RUNNING, LEAVING_DO + 1):
+                self._add(statement, [])
+        # The reply sets this again. If there is none, a restore may have removed the objects.
+        self.texts.has_line_objects = False
+        for claims, count in choices:
+            key = claims.min_priority, claims.group_filter or (None, '[""]')
+            asks[key] = asks.get(key, 0) + count
+        for _, (kind, groups) in asks:
+            if kind is not None:
+                # A limit with the same prefix as the claim is not around it, so drop the last character.
+                names += _loads(groups) if kind == "list" else [_loads(groups)[0][:-1]]
+        self._add(LINE_PICK, [wanted + EXTRA_GROUPS_TO_WAKE, _json(names)])
+        self._add(LINE_GATHER, [])
+        for (min_priority, (kind, groups)), count in asks.items():
+            if kind == "indexed":
+                self._add_indexed(ASK_INDEXED, [count, min_priority, groups])
+            elif kind is not None:
+                self._add(ASK_LIST if kind == "list" else ASK_PREFIX, [count, min_priority, groups])
+            if kind != "list":
+                self._add(ASK_PASSED, [min_priority, groups])
+        return self._add(LINE_OPEN, [wanted])
 
     cdef int _end(self) except -1:
         cdef Request request = self.requests[0]
@@ -311,6 +390,10 @@ cdef class Program:
             reads.append((slot, [self.texts.texts[RUN_READ if one.run else CLAIM_READ], one.token]))
         return reads
 
+    def general_slots(self, list slots not None, list results not None):
+        """Return the rows of a reply in the form that `replies` takes. Only those of a `StoredProgram` differ."""
+        return slots
+
     def replies(self, list slots not None, bint again=False):
         """Return the reply to each request. `slots` has the rows of each statement, or those of `reread_statements`.
 
@@ -334,33 +417,41 @@ cdef class Program:
             if slots[slot] is None:
                 return None
         row = _result_row(slots[len(slots) - 1][0], request)
-        if row[0] != request.number:
+        if row[RESULT_NUMBER] != request.number:
             return None
-        row[5] = self.texts.take_hint(row[5])
+        row[RESULT_HINT] = self.texts.take_hint(row[RESULT_HINT], self._found_too_few(slots))
+        self.texts.has_line_objects |= self.serves_lines and not again
         for request in self.requests:
             acks += request.ack_count
             others += request.other_count
             publishes += request.publish_count
-        if publishes and (type(row[1]) is not int or not 0 <= row[1] < (1 << 63) - publishes):
+        if publishes and (type(row[RESULT_BASE]) is not int or not 0 <= row[RESULT_BASE] < (1 << 63) - publishes):
             raise MalformedReply("no base for the seqs")
         if request.is_admin:
             _check_operated(row)
             return [_reply(row, 0, set(), set(), {}, [], row)]
         # Merged requests always have a base. The row of an empty request has neither a base nor a verdict.
-        merged = again and row[1] is not None
-        lost_acks = _positions(row[2], acks, True, merged)
+        merged = again and row[RESULT_BASE] is not None
+        lost_acks = _positions(row[RESULT_LOST_ACKS], acks, True, merged)
         # A request on a user table keeps something else there.
-        lost_others = _positions(row[3], others, False, merged) if request.before_publishes is None else set()
+        lost_others = _positions(row[RESULT_LOST_OTHERS], others, False, merged) if request.before_publishes is None else set()
         known = _dedup_seqs(slots[self.dedup_slot], publishes) if self.dedup_slot >= 0 else {}
-        return self._split(row, lost_acks, lost_others, known, self._claimed(slots))
+        return self._split(row, lost_acks, lost_others, known, self._claimed(slots, row[RESULT_TIME]))
 
-    cdef dict _claimed(self, list slots):
+    cdef bint _found_too_few(self, list slots) except -1:
+        for slot, sets in self.claim_slots:
+            if len(slots[slot]) < _groups_wanted(sets):
+                return True
+        return False
+
+    cdef dict _claimed(self, list slots, double time):
         # The rows of each token.
         cdef dict found = {}
         cdef ClaimSet one
         for slot, sets in self.claim_slots:
             one = sets[0]
-            for row in slots[slot]:
+            rows = _unpacked_leases(slots[slot], time + one.visibility)
+            for row in rows:
                 if one.run:
                     _check_run_row(row)
                 elif len(sets) == 1:
@@ -368,11 +459,11 @@ cdef class Program:
                 else:
                     _check_lease_row(row[:-1])
             if len(sets) == 1:
-                found[one.token] = slots[slot]
+                found[one.token] = rows
                 continue
             for one in sets:
                 found[one.token] = []
-            for row in slots[slot]:
+            for row in rows:
                 found[row[CLAIMED_FIELDS]].append(row[:CLAIMED_FIELDS])
         return found
 
@@ -385,7 +476,7 @@ cdef class Program:
                 row, publishes, _part(lost_acks, acks, request.ack_count), _part(lost_others, others, request.other_count),
                 {at - publishes: seq for at, seq in known.items() if publishes <= at < publishes + request.publish_count},
                 [claimed[(<ClaimSet>one).token] for one in request.claims],
-                None if request.before_publishes is None else row[6]))
+                None if request.before_publishes is None else row[RESULT_ANSWER]))
             acks += request.ack_count
             others += request.other_count
             publishes += request.publish_count
@@ -398,13 +489,7 @@ def merge(StatementTexts texts not None, list requests not None):
     Each has another lane, and no two settle the same message. Either all of their messages have options, or none.
     """
     cdef Program program = Program.__new__(Program)
-    program.texts = texts
-    program.requests = requests
-    program.names = []
-    program.sql = []
-    program.lane = (<Request>requests[0]).lane
-    program.dedup_slot = -1
-    program.claim_slots = []
+    program._start(texts, requests)
     program._begin()
     program._settle()
     if len(requests) == 1 and (<Request>requests[0]).before_publishes is not None:
@@ -416,8 +501,20 @@ def merge(StatementTexts texts not None, list requests not None):
 
 
 cdef object _join(list texts):
-    # Join JSON lists. Only the requests of a hub's clients are merged, and none of them is encoded for HTTP.
+    # Join JSON lists.
     return texts[0] if len(texts) == 1 else "[" + ",".join([text[1:-1] for text in texts]) + "]"
+
+
+cdef str _by_token(list acks):
+    # {token:{seq:group,..},..}
+    cdef dict tokens = {}, groups = None
+    token = None
+    for row in acks:
+        if row[1] is not token:
+            token = row[1]
+            groups = tokens.setdefault(token, {})
+        groups[row[0]] = row[2]
+    return (<bytes>_dumps(tokens, option=orjson.OPT_NON_STR_KEYS)).decode()
 
 
 cdef str _shift_acks(str messages, Py_ssize_t before):
@@ -427,6 +524,11 @@ cdef str _shift_acks(str messages, Py_ssize_t before):
         if row[TIED_ACK] is not None:
             row[TIED_ACK] += before
     return _json(rows)
+
+
+cdef Py_ssize_t _groups_wanted(list sets) except -1:
+    cdef ClaimSet one
+    return sum([1 if one.run else one.limit for one in sets])
 
 
 cdef list _in_turn(list sets):
@@ -446,9 +548,9 @@ cdef Reply _reply(list row, Py_ssize_t before, set lost_acks, set lost_others, d
                   object answer):
     # `before`: how many messages other requests publish before those of this one.
     cdef Reply reply = Reply.__new__(Reply)
-    reply.base = None if row[1] is None else row[1] + before
-    reply.time = row[4]
-    reply.hint = row[5]
+    reply.base = None if row[RESULT_BASE] is None else row[RESULT_BASE] + before
+    reply.time = row[RESULT_TIME]
+    reply.hint = row[RESULT_HINT]
     reply.answer = answer
     reply.lost_acks = lost_acks
     reply.lost_others = lost_others
@@ -464,17 +566,12 @@ cdef list _result_row(row, Request request):
     if request.is_admin:
         found = <list>row
     else:
-        try:
-            found = _loads(row[0])
-        except (ValueError, TypeError) as error:
-            raise MalformedReply(f"the lane's row: {error}") from None
-        if type(found) is not list or len(<list>found) != 4:
-            raise MalformedReply("the lane's row is not what it should be")
-        found = <list>found + (<list>row)[1:]
-    if type(found[0]) is not int or type(found[4]) not in (int, float):
+        found = _json_list(row[0], 4, "the lane's row") + (<list>row)[1:]
+    if type(found[RESULT_NUMBER]) is not int or type(found[RESULT_TIME]) not in (int, float):
         raise MalformedReply("the lane's row is not what it should be")
-    if found[5] is not None and (
-            type(found[5]) is not int or not -1 <= found[5] < TRY_NEXT + GROUPS_WAIT or (found[5] + 1) % TIMER_DUE > 1000):
+    hint = found[RESULT_HINT]
+    if hint is not None and (
+            type(hint) is not int or not -1 <= hint < TRY_NEXT + GROUPS_WAIT or (hint + 1) % TIMER_DUE > 1000):
         raise MalformedReply("an impossible hint")
     return found
 
@@ -509,34 +606,3 @@ cdef dict _dedup_seqs(list rows, Py_ssize_t count):
         if not 0 <= place < count or type(seq) is not int or not -(1 << 63) <= seq < (1 << 63):
             raise MalformedReply("the seqs of messages with a dedup id are not what they should be")
     return found
-
-
-cdef int _check_run_row(object row) except -1:
-    # A lease row with the due time appended.
-    if (type(row) is not list or len(<list>row) != CLAIMED_FIELDS + 1 or type(row[TURN]) is not int
-            or type(row[DUE]) not in (int, float)):
-        raise MalformedReply("a row of a run is not what it should be")
-    return _check_lease_row((<list>row)[:CLAIMED_FIELDS])
-
-
-cdef int _check_lease_row(object row) except -1:
-    if type(row) is not list or len(<list>row) != CLAIMED_FIELDS:
-        raise MalformedReply("a claimed row is not what it should be")
-    cdef list r = <list>row
-    for i in (SEQ, ATTEMPTS, RANK):
-        if type(r[i]) is not int or not -(1 << 63) <= r[i] < (1 << 63):
-            raise MalformedReply("a claimed row has no number where one belongs")
-    if r[ATTEMPTS] >= (1 << 31) or r[ATTEMPTS] < -(1 << 31):
-        raise MalformedReply("a claimed row has an impossible attempt count")
-    if (type(r[GROUP_ID]) is not str or type(r[EVENT]) is not str or type(r[HEADERS]) not in (str, type(None))
-            or type(r[KEY]) not in (str, type(None))):
-        raise MalformedReply("a claimed row has no text where it belongs")
-    if type(r[LOCK_EXPIRY]) not in (int, float) or type(r[PUBLISHED_AT]) not in (int, float, type(None)):
-        raise MalformedReply("a claimed row has no time where one belongs")
-    if type(r[PRIORITY]) not in (int, type(None)) or type(r[TURN]) not in (int, type(None)):
-        raise MalformedReply("a claimed row has no group")
-    if r[PRIORITY] is not None and not 0 <= r[PRIORITY] < 1000:
-        raise MalformedReply("a claimed row has an impossible priority")
-    if r[TURN] is not None and not -(1 << 63) <= r[TURN] < (1 << 63):
-        raise MalformedReply("a claimed row has an impossible turn")
-    return 0

@@ -17,7 +17,7 @@ cdef Py_ssize_t _utf8_size(str text, str argument) except -1:
     return size
 
 
-def check_id(value, str argument not None):
+cpdef str check_id(value, str argument):
     """Return `value` if it can be a group, worker or dedup id: a str of 1 to 1,024 bytes in UTF-8, without NUL.
 
     Before version 3.42, the JSON functions of SQLite cut text at a NUL. Two groups would then become one.
@@ -54,7 +54,7 @@ cdef bytes _encoded(object event, object encode):
     if type(event) not in _PLAIN and hasattr(event, "model_dump_json"):
         return _encoded_by_user(event.model_dump_json(), False)
     try:
-        data = _dumps(event)
+        data = dump_json(event)
         # Copy small results. orjson allocates at least 1 KiB for each, which would fragment the memory.
         return PyBytes_FromStringAndSize(PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)) if len(data) < COPY_BELOW else data
     except TypeError as error:
@@ -66,7 +66,7 @@ cdef tuple _PLAIN = (dict, list, str, int, float, bool, type(None))
 
 cdef bytes _checked_json(bytes data):
     try:
-        _loads(data)
+        load_json(data)
         data.decode("utf-8")
     except ValueError as error:
         raise InvalidMessage(f"event must be JSON text if it is bytes: {error}", "event") from None

@@ -14,6 +14,9 @@ cdef class ClaimSet:
     cdef str token
     cdef str worker
 
+    cdef object _kind(self):
+        return None if self.group_filter is None else self.group_filter[0]
+
     cdef tuple _key(self):
         # Sets with equal keys can share a statement.
         return (self.token if self.run else None), self.visibility, self.min_priority, self.group_filter
@@ -23,13 +26,13 @@ cdef class ClaimSet:
 cdef class Request:
     """What a lane wants from the database, with its next number. Without more it only uses up the number.
 
-    The lists of rows are JSON texts, as the statements take them. So merging requests means joining texts.
+    Lists of rows that the statements take unchanged are JSON texts, which are joined when requests are merged.
     """
 
     cdef readonly str lane
     cdef readonly long long number
     # Settlements.
-    cdef readonly object acks
+    cdef list ack_rows
     cdef Py_ssize_t ack_count
     cdef bint acks_runs
     cdef str others
@@ -39,11 +42,15 @@ cdef class Request:
     cdef bint settles_runs
     cdef bint buries
     cdef bint defers
-    cdef str settled_groups
-    # Messages.
-    cdef object publishes
+    cdef bint refunds
+    # Only the keys count.
+    cdef dict settled_groups
+    # Messages. They are rows if any has options, else `Publish` objects.
+    cdef str publishes
+    cdef list plain_publishes
     cdef readonly Py_ssize_t publish_count
-    cdef str publish_groups
+    # The priority of each of their groups.
+    cdef dict priorities
     cdef bint has_options
     cdef str dedup_ids
     cdef double window
@@ -59,9 +66,8 @@ cdef class Request:
     cdef list needed_acks
     cdef list needed_others
     cdef list new_ids
-    # In a hub: the seqs that it settles, and the priorities of the groups that it publishes to.
+    # In a hub: the seqs that it settles.
     cdef set settled_seqs
-    cdef dict priorities
     # A request with any of these has its own transaction.
     cdef bint is_admin
     cdef list before_publishes
@@ -76,6 +82,11 @@ cdef class Request:
         self.needed_acks = []
         self.needed_others = []
         self.new_ids = []
+
+    @property
+    def acks(self):
+        """The rows of the acks as JSON."""
+        return _json(self.ack_rows or [])
 
 
 @cython.final

@@ -14,6 +14,7 @@ cdef class SingleProgram:
     cdef bint publishes
     cdef bint acks
     cdef bint claims
+    cdef double visibility
 
     def statements(self, double now):
         """Return the statements, each as [text, *parameters]."""
@@ -25,13 +26,13 @@ cdef class SingleProgram:
         cdef Reply reply = Reply.__new__(Reply)
         reply.lost_acks, reply.lost_others, reply.known_seqs, reply.claimed = set(), set(), {}, []
         last_seq, reply.time, hint = slots[-1][0]
-        reply.hint = self.texts.take_hint(hint)
+        reply.hint = self.texts.take_hint(hint, self.claims and not slots[-3])
         if self.publishes:
             reply.base = last_seq - 1
         if self.acks and not slots[1]:
             reply.lost_acks.add(0)
         if self.claims:
-            reply.claimed.append(slots[-3])
+            reply.claimed.append(_unpacked_leases(slots[-3], reply.time + self.visibility))
         return [reply]
 
     cdef int _add(self, int statement, list parameters) except -1:
@@ -50,13 +51,19 @@ cdef class SingleProgram:
     cdef int _ack(self, Settlement call) except -1:
         self.acks = True
         self._add(SINGLE_ACK, [call.lease.seq, call._token(), call.lease.group_id])
-        self._add(GROUPS_READY, [_json([(call.lease.group_id,)])])
+        self._add(GROUPS_READY, [_json({call.lease.group_id: 0})])
         self._add(GROUPS_DRAIN, [])
         return 0
 
     cdef int _claim(self, ClaimSet claims) except -1:
-        self.claims = True
-        self._add(WAKE_DUE, [claims.limit + EXTRA_GROUPS_TO_WAKE])
-        self._add(CLAIM_ANY, [claims.limit, claims.visibility])
+        # The general program adds its statements to the same lists.
+        cdef Program general = Program.__new__(Program)
+        self.claims, self.visibility = True, claims.visibility
+        general.texts, general.names, general.sql = self.texts, self.names, self.sql
+        if claims._kind() == "indexed":
+            general._add_indexed(WAKE_INDEXED, [claims.limit + EXTRA_GROUPS_TO_WAKE, None, claims.group_filter[1]])
+        else:
+            self._add(WAKE_DUE, [claims.limit + EXTRA_GROUPS_TO_WAKE])
+        general._choose_groups(claims, claims.limit)
         self._add(CLAIM_HEADS, [claims.token, claims.visibility])
         return 0

@@ -1,6 +1,5 @@
 # Submitter: accepts operations of an async transport, with a fast path for simple ones.
 
-from cpython.object cimport PyObject_Call
 from libc.math cimport INFINITY
 
 cdef extern from "Python.h":
@@ -28,12 +27,13 @@ cdef class Submitter:
     regular path then handles.
 
     Args:
-        get_future_factory: checks that the caller may use the transport. Returns a future factory and its keywords.
+        get_future_factory: checks that the caller may use the transport. Returns a `FutureFactory`.
         wake: schedules a callback that calls `allow_wake` and fills batches.
         get_running_loop: asyncio's function. `get_future_factory` is called again when its result changes.
         can_claim_now: returns whether a claim of this `min_priority` can skip the poll.
         encode: the `encode` option.
         unclaim: unclaims leases that no caller got.
+        default_worker_id: returns the id for a claim without one.
     """
 
     cdef Batcher batcher
@@ -43,14 +43,14 @@ cdef class Submitter:
     cdef object can_claim_now
     cdef object checked_loop
     cdef long long forks
-    cdef object make_future
-    cdef dict keywords
+    cdef FutureFactory futures
     cdef bint wake_is_due
     cdef object encode
     cdef object unclaim
+    cdef object default_worker_id
 
     def __init__(self, Batcher batcher not None, get_future_factory, wake, get_running_loop, can_claim_now, encode,
-                 unclaim):
+                 unclaim, default_worker_id):
         self.batcher = batcher
         self.get_future_factory = get_future_factory
         self.wake = wake
@@ -58,6 +58,7 @@ cdef class Submitter:
         self.can_claim_now = can_claim_now
         self.encode = encode
         self.unclaim = unclaim
+        self.default_worker_id = default_worker_id
 
     def shut(self):
         """Call `get_future_factory` again next time."""
@@ -71,6 +72,10 @@ cdef class Submitter:
         """Add operations in this order."""
         for call in calls:
             self._start(call)
+
+    def hold_wake(self):
+        """Do not call `wake` until `allow_wake`, because the caller fills the batches itself."""
+        self.wake_is_due = True
 
     def allow_wake(self):
         """Let the next operation call `wake` again."""
@@ -94,20 +99,21 @@ cdef class Submitter:
             found = PyDict_GetItemWithError(<object>state, _RUNNING_LOOP_KEY)
         return None if found == NULL else <object>found
 
-    cdef object _future(self):
+    cpdef object new_future(self):
+        """Return a future for a call, if the caller may use the transport."""
         loop = self._running_loop()
         if loop is None or loop is not self.checked_loop or self.forks != _forks:
-            self.make_future, self.keywords = self.get_future_factory()
+            self.futures = <FutureFactory?>self.get_future_factory()
             self.checked_loop = loop
             self.forks = _forks
-        return PyObject_Call(self.make_future, (), self.keywords)
+        return self.futures.create()
 
     def publish(self, group_id, event, priority, delay, rank, headers, dedup_id, key):
         """Publish a message. Return a future for its seq."""
         cdef Publish call = make_simple_publish(group_id, event, priority, delay, rank, headers, dedup_id, key, self.encode)
         if call is None:
             return None
-        future = self._future()
+        future = self.new_future()
         call.future = future
         self._start(call)
         return future
@@ -117,7 +123,7 @@ cdef class Submitter:
         if type(lease) is not Lease:
             return None
         call = _acknowledgement(<Lease>lease)
-        future = self._future()
+        future = self.new_future()
         call.future = future
         self._start(call)
         return future
@@ -128,6 +134,8 @@ cdef class Submitter:
         cdef Settlement settle
         cdef double seconds
         cdef int level = 0 if min_priority is _ZERO else _small_int(min_priority, 4)
+        if worker_id is None:
+            worker_id = self.default_worker_id()
         if level < 0 or type(worker_id) is not str or wait is not _ZERO:
             return None
         if type(visibility) is float:
@@ -147,7 +155,7 @@ cdef class Submitter:
         call.visibility = seconds
         call.min_priority = level
         call.limit = 1
-        future = self._future()
+        future = self.new_future()
         claimed = _claim_future(future, self.unclaim)
         call.future = future
         call.keepalive = claimed

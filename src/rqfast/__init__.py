@@ -37,11 +37,16 @@ Public names. Each has its own help, such as help(rqfast.Transport):
                                                 InvalidMessage, ConfigError, Closed
 
 Also: rqfast.testing for tests of handlers, rqfast.observe for metrics and traces, rqfast.web for the page in the
-browser, rqfast.adapters and rqfast.worker.lifespan for other frameworks. Everything else is internal.
+browser, rqfast.adapters and rqfast.worker.lifespan for other frameworks, rqfast.devserver for tests over HTTP.
+Everything else is internal.
 """
+
+import importlib
+from typing import TYPE_CHECKING
 
 from ._core import Lease
 from .call_future import CallFuture
+from .connect import connect, connect_async  # If this module were imported later, it would replace the function.
 from .errors import (
     Closed,
     ConfigError,
@@ -84,17 +89,33 @@ from .messages import (
     WorkerInfo,
 )
 from .transport.aio import AsyncTransport
-from .transport.connect import connect, connect_async
 from .transport.coroutines import CoroutineTransport
 from .transport.rqlite import AsyncRqliteTransport, RqliteTransport
 from .transport.sqlite import AsyncSqliteTransport, SqliteTransport
 from .transport.sync import Transport
-from .worker.backoff import Exponential
-from .worker.context import Context
-from .worker.outcomes import Ack, Counts, Dead, Drop, Outcome, Retry, RetryAfter
-from .worker.subscription import Subscription
-from .worker.user_sql import Database
-from .worker.worker import Worker
+from .transport.user_sql import Database
+
+if TYPE_CHECKING:
+    from .worker.backoff import Exponential
+    from .worker.context import Context
+    from .worker.outcomes import Ack, Counts, Dead, Drop, Outcome, Retry, RetryAfter
+    from .worker.subscription import Subscription
+    from .worker.worker import Worker
+else:
+    # These are imported at their first use, so that a program that only publishes starts sooner.
+    _IN_WORKER = {"Exponential": "backoff", "Context": "context", "Subscription": "subscription", "Worker": "worker"}
+    _IN_WORKER |= dict.fromkeys(("Ack", "Counts", "Dead", "Drop", "Outcome", "Retry", "RetryAfter"), "outcomes")
+
+    def __getattr__(name: str) -> object:
+        if name != "worker" and name not in _IN_WORKER:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        for public, module in _IN_WORKER.items():
+            globals()[public] = getattr(importlib.import_module(f".worker.{module}", __name__), public)
+        return globals()[name]
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *_IN_WORKER})
+
 
 __version__ = "0.1.0"
 

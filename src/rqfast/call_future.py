@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Coroutine
+from abc import ABCMeta
+from collections.abc import Awaitable, Coroutine
 from types import FunctionType
-from typing import Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
+
+from . import old_forms
+from ._core import ClaimFuture, loop_of_future
 
 T = TypeVar("T")
 K = TypeVar("K", bound=type[Any])
@@ -28,7 +32,15 @@ def marked_as_coroutine_functions(kind: K) -> K:
     return kind
 
 
-class CallFuture(asyncio.Future[T], Coroutine[Any, Any, T]):
+# With the old forms, calls are no coroutines. `asyncio.wait` then accepts them, and `create_task` does not.
+if TYPE_CHECKING or not old_forms.ENABLED:
+    _Protocol = Coroutine[Any, Any, T]
+    ABCMeta.register(Coroutine, ClaimFuture)
+else:
+    _Protocol = Awaitable[T]
+
+
+class CallFuture(asyncio.Future[T], _Protocol[T]):
     """The future of a call that has already started.
 
     It is a coroutine too, so `asyncio.create_task` and `TaskGroup.create_task` accept it. `asyncio.wait` accepts no
@@ -59,6 +71,17 @@ class CallFuture(asyncio.Future[T], Coroutine[Any, Any, T]):
     def close(self) -> None:
         """Cancel the call unless it is done."""
         self.cancel()
+
+    if old_forms.ENABLED:
+        del send  # Any class with send, throw and close counts as a coroutine.
+
+
+class BatchedFuture(CallFuture[T]):
+    """A future of a `FutureFactory`, which schedules its callbacks together with those of the whole batch."""
+
+    __slots__ = ("_loop",)
+
+    get_loop = loop_of_future
 
 
 class TaskFuture(CallFuture[T]):

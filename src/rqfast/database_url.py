@@ -5,12 +5,13 @@ from __future__ import annotations
 import os
 import re
 import ssl as ssl_module
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from .errors import ConfigError
-from .redaction import hidden_auth, redact_url
+from .redaction import RedactedStr, hidden_auth
 
 URL_VARIABLE = "RQFAST_URL"
 RQLITE_SCHEMES = ("http", "https", "rqlite", "rqlites")
@@ -19,10 +20,63 @@ RQLITE_SCHEMES = ("http", "https", "rqlite", "rqlites")
 _ADDRESS = re.compile(r"[\w.\-\[\]:]+:\d{1,5}(,[\w.\-\[\]:]+:\d{1,5})*")
 # A password inside one part of a path.
 _PASSWORD = re.compile(r":[^/\\@]+@")
+# Spaces, line ends, byte order marks and spaces without a width come from env files and from copying.
+_BLANK = " \t\r\n\v\f\xa0\ufeff\u200b"
+_QUOTES = ('""', "''", "``", "\u201c\u201d", "\u2018\u2019")
+_VARIABLE = r"\$[{(]|(?<![a-z0-9])\$[a-z_]|\$(?-i:[A-Z_]{2})|%[a-z_]\w{2,}%|%\(\w+\)s|\{\{|\{\w*\}|<[\w -]+>"
+_UNEXPANDED = "contains a variable or placeholder that was not replaced; put its value there"
+_HOST = r"(localhost|\d+(\.\d+){3}|\[[\da-f:]+\]|[\w.\-\[\]:]*: ?\d+)"
+# Mistakes that would become the name of a new file, each with its cause. No cause repeats the text, which may hold a
+# secret. These are searched for in the whole text.
+_WRONG_URLS = (
+    (
+        rf"^(//)?{_HOST}($|[/,;?#\s])|^[\w.\-, ]+:\d+/?$",
+        "is an address without a scheme; use http://host:port,host:port",
+    ),
+    (r"^(https?|rqlites?|sqlite3?|file)(:|;?//)", "has a mistyped scheme; use http://host:port or sqlite:///name.db"),
+    (r"^(export )?\w*url ?=", "begins with the name of a setting; pass only its value"),
+    (r"^(:memory:?|memory:)$", "is a mistyped :memory:"),
+    (r"^(none|null|nil|undefined)$", "is the text of a missing value; check the setting that it comes from"),
+    (r"^~[^/\\]*[/\\]", "begins with the home folder of an unknown user; write the whole path"),
+    (r"/$", "ends with a slash; name a file, or use http://host:port for a server"),
+)
+# These are searched for in the parts of the path that do not exist yet.
+_WRONG_NAMES = (
+    (_VARIABLE, _UNEXPANDED),
+    (r"[?;&]\w+=|\.(db|sqlite3?)\?", "has options after the file name; pass them to connect(), such as busy_timeout="),
+    (r"[\x00-\x1f\x7f]", "contains a line break or another control character; remove it"),
+    (r"^[\"'`\u2018-\u201d]|[\"'`\u2018-\u201d,;]$", "has a stray quote or separator; remove it"),
+    (r"\s#\s|\.\w+\s+#", "ends with a comment; put the comment on a line of its own"),
+)
 
 
-def parse_database_url(url: str | os.PathLike[str] | None) -> tuple[str, bool]:
-    """Return the URL, and whether it names an rqlite cluster. The default is RQFAST_URL.
+@dataclass(frozen=True)
+class DatabaseUrl:
+    """The place of a database: an rqlite cluster or a SQLite file.
+
+    Attributes:
+        url: the text for `connect`. It may contain a password.
+    """
+
+    url: str = field(repr=False)
+    is_rqlite: bool
+
+    def short_waits(
+        self, leader: int, *, timeout: float | None = None, busy_timeout: float | None = None
+    ) -> dict[str, Any]:
+        """Return the options of `connect` that limit waiting. All values are seconds, and None keeps the default.
+
+        Args:
+            leader: how long opening waits for the leader of a cluster.
+            timeout: limits each call to a cluster.
+            busy_timeout: how long a call waits for the lock of a file.
+        """
+        options = {"connect_retries": leader, "timeout": timeout} if self.is_rqlite else {"busy_timeout": busy_timeout}
+        return {name: value for name, value in options.items() if value is not None}
+
+
+def parse_database_url(url: str | os.PathLike[str] | None) -> DatabaseUrl:
+    """Return the database that a URL or path names. The default is RQFAST_URL.
 
     Raises:
         ConfigError: there is no URL.
@@ -35,8 +89,22 @@ def parse_database_url(url: str | os.PathLike[str] | None) -> tuple[str, bool]:
         url = os.fspath(url)
     if not isinstance(url, str):
         raise ConfigError(f"the URL must be a str, got {type(url).__name__}")
-    where: str = redact_url(url)
-    return where, where.partition("://")[0].lower() in RQLITE_SCHEMES and "://" in where
+    url = _trim(url)
+    return DatabaseUrl(url, url.partition("://")[0].lower() in RQLITE_SCHEMES and "://" in url)
+
+
+def _trim(url: str) -> str:
+    """Remove blanks and pairs of quotes around a URL or path, unless they are part of the name of an existing file."""
+    while True:
+        inner = url[1:-1] if len(url) > 1 and url[0] + url[-1] in _QUOTES else url.strip(_BLANK)
+        if inner == url or _is_file(url.removeprefix("sqlite:///")):
+            return RedactedStr(str.__str__(url))
+        url = inner
+
+
+def _is_file(path: str) -> bool:
+    # Path ignores a slash at the end. Its own is_file raises errors that repeat the name.
+    return os.path.isfile(Path(path))
 
 
 def parse_nodes(
@@ -88,11 +156,13 @@ def parse_url(url: str) -> tuple[list[str], tuple[str, str] | None]:
 
     Raises ValueError with a text that shows no password.
     """
-    scheme, separator, rest = url.partition("://")
+    scheme, separator, rest = _trim(url).partition("://")
     scheme = {"rqlite": "http", "rqlites": "https"}.get(scheme.lower(), scheme.lower())
     if not separator or scheme not in ("http", "https"):
         raise ValueError("the URL must begin with http://, https://, rqlite:// or rqlites://")
     userinfo, at, hosts = rest.rpartition("@")
+    if re.search(_VARIABLE, hosts, re.IGNORECASE):
+        raise ValueError(f"it {_UNEXPANDED}")
     hosts, _, path = hosts.partition("/")
     if path or "?" in hosts or "#" in hosts:
         raise ValueError(f"the URL must end after host and port; several nodes are {scheme}://node1:4001,node2:4001")
@@ -120,7 +190,7 @@ def _name_and_port(scheme: str, host: str) -> tuple[str, int | None]:
         name, port = parts.hostname or "", parts.port
     except ValueError:
         return "", None
-    return ("", None) if any(c.isspace() for c in host) else (name, port)
+    return ("", None) if any(c.isspace() or c in "\"';" for c in host) else (name, port)
 
 
 def sqlite_path(path: Any) -> str:
@@ -133,6 +203,7 @@ def sqlite_path(path: Any) -> str:
         path = os.fspath(path)
     if not isinstance(path, str):
         raise ConfigError(f"the path of a SQLite file must be a str or a path, got {type(path).__name__}")
+    path = _trim(path)
     if not path or "\0" in path:
         raise ConfigError("the path of a SQLite file must not be empty or contain a NUL character")
     try:
@@ -144,16 +215,36 @@ def sqlite_path(path: Any) -> str:
     if path.startswith("sqlite://"):
         rest = path.removeprefix("sqlite://")
         if rest == ":memory:":
-            return rest
+            return ":memory:"
         if not rest.startswith("/") or rest == "/":
             raise ConfigError(
                 f"wrong SQLite URL {str(path)!r}; "
                 "use sqlite:///relative.db, sqlite:////absolute.db or sqlite:///:memory:"
             )
-        path = rest[1:]
+        path = RedactedStr(rest[1:])
     else:
         _reject_non_path(path)
-    return path if path == ":memory:" else str(Path(path).absolute())
+    return ":memory:" if path == ":memory:" else _absolute_path(path)
+
+
+def _absolute_path(path: str) -> str:
+    if not _is_file(path):
+        path = RedactedStr(os.path.expanduser(path))
+        if cause := _find_mistake(path):
+            raise ConfigError(f"the URL of the database {cause}. To use a file with this name, create it empty first")
+    return str(Path(path).absolute())
+
+
+def _find_mistake(text: str) -> str | None:
+    """Return why this is probably not meant as the name of a new file. Folders that exist may have any name."""
+    path = Path(text)
+    names = [part.name for part in (path, *path.parents) if not os.path.exists(part)]
+    is_in_folder = bool(path.parent.name) and os.path.isdir(path.parent) and not text.endswith("/")
+    for mistakes, texts in ((_WRONG_URLS, [] if is_in_folder else [text]), (_WRONG_NAMES, names)):
+        for pattern, cause in mistakes:
+            if any(re.search(pattern, one, re.IGNORECASE) for one in texts):
+                return cause
+    return None
 
 
 def _has_password(path: str) -> bool:
@@ -180,4 +271,6 @@ def _reject_non_path(path: str) -> None:
             "file with this name"
         )
     if "://" in path:
+        if not re.match(r"[\w+.-]*://", path):
+            raise ConfigError("the URL has a stray quote or other text before its scheme; begin it with the scheme")
         raise ConfigError(f"unsupported URL scheme {path.partition('://')[0]}://; use http://, https:// or a file")

@@ -22,6 +22,9 @@ def _unpickle(kind: type[RqfastError], args: tuple[Any, ...], state: dict[str, A
     return error
 
 
+_rebuild = _unpickle  # Pickles of the first release use this name.
+
+
 class RqfastError(Exception):
     """The base class of all errors of rqfast."""
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from . import old_forms
 from .errors import ConfigError
 from .messages import Header
 
@@ -48,7 +49,7 @@ class Event:
     headers: Any = field(default=None, hash=False, repr=False)
     age: float | None = None
     waited: float | None = None
-    settling: float | None = None
+    settling: float | None = field(default=None, kw_only=old_forms.ENABLED)  # type: ignore[misc]
     error: BaseException | None = None
     count: int = 1
     queue: str = ""
@@ -59,7 +60,7 @@ class Sending:
     """A publishing call, from its start to its end.
 
     Attributes:
-        call: The method: "publish", "publish_soon", "publish_many", "publish_to", "ack" or "ack_many".
+        call: The method: "publish", "publish_soon", "publish_many", "publish_to", "ack", "ack_many" or "save_step".
         group: The group of the messages. "" if there are several.
         to: The address, for "publish_to".
         queue: The name of the queue, or "" for the default queue. For "publish_to", the name of the table.

@@ -7,7 +7,9 @@ from dataclasses import dataclass, field, fields
 from datetime import timedelta
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
-import orjson
+from . import old_forms
+from ._core import load_json
+from .old_forms import loads_old_pickles, required
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -18,6 +20,7 @@ Header: TypeAlias = str | int | float | bool | None
 """The value of a header."""
 
 
+@loads_old_pickles
 @dataclass(frozen=True, slots=True)
 class Message:
     """A message to publish.
@@ -49,6 +52,7 @@ class Message:
 PublishItem = Message | tuple[str, Any] | tuple[str, Any, int]
 
 
+@loads_old_pickles
 @dataclass(frozen=True, slots=True)
 class Stats:
     """How many messages a queue has in each state.
@@ -58,7 +62,7 @@ class Stats:
         ready: messages that a worker can claim now. Each is the first of its group.
         running: messages that a worker handles now. Of a `claim_run`, only one counts.
         retrying: messages that are retried later. Each blocks its group.
-        delayed: messages that are not yet due.
+        delayed: messages that are not yet due, and the first message of each group that waits for a limit.
         paused: number of paused groups. If the queue is paused, all of them.
         dead: number of dead letters.
         groups: number of groups that have messages or are paused.
@@ -67,23 +71,37 @@ class Stats:
         queue_paused: whether the whole queue is paused.
         history_seconds: how long handled messages are kept, in seconds. None if the history is off.
         workers: number of processes that run a `Worker`.
+        in_work: messages with a live lease. Each message of a `claim_run` counts.
+        sleeping: those of the retrying messages that have not failed, but wait in `Context.sleep`.
+
+    `claimable`, `parked`, `oldest_claimable_age` and `oldest_in_work_age` are older names of these figures.
     """
 
     messages: int
-    ready: int
-    running: int
-    retrying: int
-    delayed: int
-    paused: int
-    dead: int
-    groups: int
-    oldest_ready_age: float | None
-    oldest_running_age: float | None
+    ready: int = field(default_factory=required)
+    running: int = field(default_factory=required)
+    retrying: int = field(default_factory=required)
+    delayed: int = field(default_factory=required)
+    paused: int = field(default_factory=required)
+    dead: int = field(default_factory=required)
+    groups: int = field(default_factory=required)
+    oldest_ready_age: float | None = field(default_factory=required)
+    oldest_running_age: float | None = field(default_factory=required)
     queue_paused: bool = False
     history_seconds: float | None = None
     workers: int = 0
+    claimable: int = field(default_factory=required, kw_only=True, repr=False, compare=False)
+    in_work: int = field(default_factory=required, kw_only=True, repr=False, compare=False)
+    parked: int = field(default_factory=required, kw_only=True, repr=False, compare=False)
+    oldest_claimable_age: float | None = field(default_factory=required, kw_only=True, repr=False, compare=False)
+    oldest_in_work_age: float | None = field(default_factory=required, kw_only=True, repr=False, compare=False)
+    sleeping: int = field(default=0, kw_only=True, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        old_forms.complete_stats(self)
 
 
+@loads_old_pickles
 @dataclass(frozen=True, slots=True)
 class GroupInfo:
     """A group and what blocks it.
@@ -91,13 +109,15 @@ class GroupInfo:
     Attributes:
         group_id: name of the group.
         state: "ready", "running", "retrying", "delayed" or "paused".
-        until: when the lease or the delay ends, in seconds since 1970, or None.
+        until: when the lease or the delay ends, in seconds since 1970, or None. For a limit, this is an estimate.
         depth: number of messages.
         priority: 0 to 4.
         head_seq: id of the first message. None if a paused group is empty.
         head_attempts: how often the first message was claimed.
         worker_id: the worker that has claimed the first message, or None.
         oldest_age: seconds since the first message was published. None if a legacy client published it.
+        limited_by: the prefix of the limit that delays it, or None. "" is the limit of all groups.
+        sleeping: whether the first message waits in `Context.sleep`, and not after a failure.
     """
 
     group_id: str
@@ -109,6 +129,11 @@ class GroupInfo:
     head_attempts: int
     worker_id: str | None
     oldest_age: float | None
+    limited_by: str | None = field(default=None, kw_only=True)
+    sleeping: bool = field(default=False, kw_only=True)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "state", old_forms.State(self.state))
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,12 +178,12 @@ class StoredMessage(Generic[T_co]):
     rank: int
     published_at: float | None
     due_at: float
-    key: str | None
-    error: str | None
+    key: str | None = None
+    error: str | None = None
     expires_at: float | None = field(default=None, kw_only=True)
     steps: dict[str, Step] = field(default_factory=dict, repr=False, hash=False, kw_only=True)
     _headers: str | None = field(default=None, repr=False, kw_only=True)
-    _decode: Callable[[str], T_co] = field(default=orjson.loads, repr=False, compare=False, kw_only=True)
+    _decode: Callable[[str], T_co] = field(default=load_json, repr=False, compare=False, kw_only=True)
     _event: list[T_co] = field(default_factory=list, init=False, repr=False, compare=False)
 
     @property
@@ -171,17 +196,18 @@ class StoredMessage(Generic[T_co]):
     @property
     def headers(self) -> dict[str, Header]:
         """The headers of the message, a dict."""
-        found: dict[str, Header] = {} if self._headers is None else orjson.loads(self._headers)
+        found: dict[str, Header] = {} if self._headers is None else load_json(self._headers)
         return found
 
     def __reduce__(self) -> tuple[Any, ...]:
         # The decoder may not be picklable, so store the event.
         values = {one.name: getattr(self, one.name) for one in fields(self)}
-        if values.pop("_decode") is not orjson.loads:
+        if values.pop("_decode") is not load_json:
             values["_event"] = [self.event]
         return _unpickle, (type(self), values)
 
 
+@old_forms.matches_old_dead_letters
 @dataclass(frozen=True, slots=True)
 class DeadLetter(StoredMessage[T_co]):
     """A message that was moved to the dead letters.
@@ -189,10 +215,15 @@ class DeadLetter(StoredMessage[T_co]):
     Attributes:
         reason: the reason that the worker gave.
         died_at: when it was moved, in seconds since 1970.
+        traceback: where its handler failed, without local variables, or None.
     """
 
-    reason: str | None
-    died_at: float
+    reason: str | None = field(default_factory=required)
+    died_at: float = field(default_factory=required)
+    traceback: str | None = field(default=None, repr=False, kw_only=True)
+
+    def __post_init__(self) -> None:
+        old_forms.complete_dead_letter(self)
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,13 +237,22 @@ class FoundMessage(StoredMessage[T_co]):
         reason: why it was moved to the dead letters, or None.
         claimed_at: when a message of the history was claimed last, in seconds since 1970, or None.
         done_at: when it was handled, deleted or moved to the dead letters, in seconds since 1970, or None.
+        limited_by: the prefix of the limit that delays it, or None. "" is the limit of all groups.
+        sleeping: whether a retrying message waits in `Context.sleep`, and not after a failure.
+        traceback: where the handler of a dead letter failed, without local variables, or None.
     """
 
-    state: str
+    state: str = field(default_factory=required)
     worker_id: str | None = None
     reason: str | None = None
     claimed_at: float | None = None
     done_at: float | None = None
+    limited_by: str | None = field(default=None, kw_only=True)
+    sleeping: bool = field(default=False, kw_only=True)
+    traceback: str | None = field(default=None, repr=False, kw_only=True)
+
+    def __post_init__(self) -> None:
+        old_forms.check_required(self, "state")
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,6 +270,7 @@ class WorkerInfo:
         handled: how many messages it has handled, as of its last report.
         failed: how many exceptions its handlers have raised.
         mean_seconds: how long its handlers took on average. None if it has handled nothing.
+        overdue: one sentence for each handler that has exceeded its `timeout` and cannot be stopped.
     """
 
     worker_id: str
@@ -242,6 +283,7 @@ class WorkerInfo:
     handled: int
     failed: int
     mean_seconds: float | None
+    overdue: list[str] = field(default_factory=list, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,7 +323,7 @@ class Limit:
         rate: the maximum number of claims and the time they count for, in seconds, or None.
         running_now: how many of the groups run now.
         claimed_now: how many claims count for `rate` now.
-        waiting: how many groups wait because the limit was reached.
+        waiting: how many groups wait for a place. A group counts for the narrowest of its limits that is reached.
     """
 
     prefix: str
@@ -294,6 +336,5 @@ class Limit:
 
 def _unpickle(kind: type[StoredMessage[Any]], values: dict[str, Any]) -> StoredMessage[Any]:
     made = kind.__new__(kind)
-    for name, value in {"_decode": orjson.loads, **values}.items():
-        object.__setattr__(made, name, value)
+    old_forms.restore_fields(made, values)
     return made

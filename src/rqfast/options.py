@@ -9,9 +9,8 @@ from dataclasses import InitVar, dataclass
 from functools import cache
 from typing import Any
 
-import orjson
-
 from . import validation
+from ._core import load_json
 from .errors import ConfigError
 from .sql.names import queue_of
 
@@ -92,7 +91,7 @@ class TransportOptions:
 
     @property
     def decoder(self) -> Callable[[str], Any]:
-        return self.decode or orjson.loads
+        return self.decode or load_json
 
 
 def split_options(options: dict[str, Any], own: dict[str, Any], what: str) -> tuple[TransportOptions, dict[str, Any]]:

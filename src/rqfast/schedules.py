@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
+from functools import cache
 from typing import Any
-from zoneinfo import ZoneInfo
+from zoneinfo import ZoneInfo, available_timezones
 
 import orjson
 
@@ -18,6 +19,18 @@ CATCH_UP = ("last", "none", "all")
 MAX_LATE = 60
 # With catch_up="all", one request publishes at most this many runs of a schedule.
 MAX_RUNS = 100
+# A clock that is set back by this many seconds had the wrong date, so the runs of that time do not count.
+MAX_REPEATED = 86400
+# A rule stores the expression, which older workers understand too.
+NICKNAMES = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,9 +66,12 @@ class Rule:
             return cls(int(when.total_seconds()), None, catch_up, worker)
         if not isinstance(when, str):
             raise TypeError(f"when must be a cron expression or a timedelta, got {type(when).__name__}")
-        if tz is not None and not isinstance(tz, str):
-            raise TypeError(f"tz must be the name of a time zone, got {type(tz).__name__}")
-        rule = cls(" ".join(when.split()), tz, catch_up, worker)
+        expression = " ".join(when.split())
+        if expression.startswith("@") and expression.lower() not in NICKNAMES:
+            raise InvalidMessage(
+                f"when must be a cron expression, a timedelta or one of {', '.join(NICKNAMES)}, got {when!r}", "when"
+            )
+        rule = cls(NICKNAMES.get(expression.lower(), expression), _zone_name(tz), catch_up, worker)
         rule.next_after(0)
         return rule
 
@@ -106,9 +122,23 @@ class Rule:
                 last = later
         return last
 
-    def run(self, name: str, time: int) -> tuple[str, int]:
-        """Return the headers of a run as JSON, and its time."""
-        return _run(name, time, self._zone())
+    def next_after_step_back(self, planned: int, now: int, step: int, has_run: bool) -> int:
+        """Return the next run of a cron expression after the clock was set back by `step` seconds.
+
+        As with daylight saving, a job with a fixed time does not run again in the hours that are repeated.
+        """
+        is_fixed = not any(field.startswith("*") for field in str(self.when).split()[-5:-3])
+        if has_run and step < (MAX_REPEATED if is_fixed else MAX_LATE):
+            return planned
+        return min(planned, self.next_after(now))
+
+    def run(self, name: str, time: int, offset: int = 0) -> tuple[str, int]:
+        """Return the headers of a run as JSON, and its time on the queue's clock, which is `offset` seconds behind."""
+        return orjson.dumps({"schedule": name, "run_at": self.format(time)}).decode(), time - offset
+
+    def format(self, time: int) -> str:
+        """Return a time in the rule's zone, as ISO 8601."""
+        return datetime.fromtimestamp(time, self._zone()).isoformat()
 
     def _zone(self) -> tzinfo:
         if self.tz is None:
@@ -126,24 +156,50 @@ class Rule:
         return f"{self.when} {self.tz or 'UTC'}"
 
 
-def run_now(name: str, now: float) -> tuple[str, int]:
-    """Return the headers of a run that an operator starts, and its time."""
-    return _run(name, int(now), UTC)
+def run_now(name: str, now: float, time_of_day: float | None = None) -> tuple[str, int]:
+    """Return the headers of a run that an operator starts, and its time on the queue's clock."""
+    run_at = datetime.fromtimestamp(int(time_of_day or now), UTC).isoformat()
+    return orjson.dumps({"schedule": name, "run_at": run_at, "manual": True}).decode(), int(now)
 
 
-def _run(name: str, time: int, zone: tzinfo) -> tuple[str, int]:
-    return orjson.dumps({"schedule": name, "run_at": datetime.fromtimestamp(time, zone).isoformat()}).decode(), time
+def _zone_name(tz: Any) -> str | None:
+    """Return the name under which every machine finds a time zone. UTC is None, because it needs no database."""
+    if tz is None or tz == UTC:
+        return None
+    if isinstance(tz, tzinfo):
+        # zoneinfo calls the name `key`, and pytz calls it `zone`.
+        name = getattr(tz, "key", None) or getattr(tz, "zone", None)
+        if name is None:
+            raise InvalidMessage(f"tz must be a time zone with a name such as 'Europe/Madrid', got {tz!r}", "tz")
+        tz = name
+    if not isinstance(tz, str):
+        raise TypeError(f"tz must be a ZoneInfo or the name of a time zone, got {type(tz).__name__}")
+    lowered = tz.strip().lower()
+    return None if lowered in ("utc", "z") else _zone_names().get(lowered, tz)
+
+
+@cache
+def _zone_names() -> dict[str, str]:
+    return {name.lower(): name for name in available_timezones()}
 
 
 def _cron(expression: str, time: int, zone: tzinfo) -> Iterator[int]:
-    """Yield the runs of a cron expression after `time`, in seconds since 1970."""
+    """Yield the runs of a cron expression from the minute of `time` on, in seconds since 1970."""
     try:
         from cronsim import CronSim, CronSimError
     except ImportError:
-        raise ConfigError("cron expressions need the package cronsim; run `pip install 'rqfast[schedules]'`") from None
+        raise ConfigError("cron expressions need cronsim: pip install '.[schedules]' in rqfast's clone") from None
+    # cronsim handles daylight saving only for five fields. So it finds the minutes, and the seconds are added here.
+    fields = expression.split()
+    second = fields.pop(0) if len(fields) == 6 else "0"
+    start = datetime.fromtimestamp(max(0, time - 60), zone)
     try:
-        for run in CronSim(expression, datetime.fromtimestamp(time, zone)):
-            yield int(run.timestamp())
+        try:
+            seconds = sorted(CronSim(f"{second} * * * *", start).minutes)
+        except CronSimError:
+            raise CronSimError("Bad second") from None
+        for minute in CronSim(" ".join(fields), start):
+            yield from (int(minute.timestamp()) + one for one in seconds)
     except CronSimError as error:
         raise InvalidMessage(
             f"when must be a cron expression such as '0 2 * * *', got {expression!r}: {error}", "when"

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from traceback import format_exception
 from types import TracebackType
 
 MAX_LENGTH = 2000
+MAX_CAUSE = 300
+MAX_TRACEBACK = 8000
 MINUTE, HOUR, DAY = 60, 3600, 86400
 
 # The package whose frames are removed from a handler's traceback.
@@ -20,7 +23,7 @@ def describe_exception(error: BaseException) -> str:
     """
     kind = type(error).__qualname__
     try:
-        message = str(error)
+        message = _describe_group(error) if isinstance(error, BaseExceptionGroup) else str(error)
     except KeyboardInterrupt:
         raise
     except BaseException as failure:
@@ -29,6 +32,40 @@ def describe_exception(error: BaseException) -> str:
     if len(text) > MAX_LENGTH:
         text = text[: MAX_LENGTH - 2] + ".."
     return storable(text)
+
+
+def _describe_group(group: BaseExceptionGroup[BaseException]) -> str:
+    """Name the causes in the first line, by which dead letters are grouped. The order of the failures is left out."""
+    causes, pending = set(), list(group.exceptions)
+    while pending:
+        error = pending.pop()
+        if isinstance(error, BaseExceptionGroup):
+            pending += error.exceptions
+        else:
+            kind, colon, message = describe_exception(error).partition(": ")
+            causes.add(kind + colon + "".join(message.strip().splitlines()[:1])[:MAX_CAUSE])
+    return "; ".join(sorted(causes)) + (f" ({group.message})" if group.message else "")
+
+
+def describe_traceback(error: BaseException) -> str | None:
+    """Return the traceback of a handler's exception and its causes, shortened and without local variables."""
+    if error.__traceback__ is None:
+        return None
+    try:
+        parts = format_exception(*handler_exc_info(error))
+    except KeyboardInterrupt:
+        raise
+    except BaseException:  # The attributes of an exception can run the user's code. The message must still be settled.
+        return None
+    # One long message must not push out the frames.
+    text = "".join(_without_middle(part, MAX_LENGTH) for part in parts)
+    return _without_middle(storable(text).rstrip(), MAX_TRACEBACK)
+
+
+def _without_middle(text: str, length: int) -> str:
+    gap = "\n  [..]\n"
+    half = (length - len(gap)) // 2
+    return text if len(text) <= length else text[:half] + gap + text[-half:]
 
 
 def storable(text: str) -> str:
@@ -94,6 +131,15 @@ def brief(seconds: float | None) -> str:
     text = timestamp(seconds)
     day, _, clock = text.partition(" ")
     return clock if clock and day == datetime.now(UTC).strftime("%Y-%m-%d") else text
+
+
+def amount(value: float) -> str:
+    """Round a number, but never to 0.
+
+    >>> amount(1234.5), amount(2.54), amount(0.0312), amount(0)
+    ('1,234', '2.5', '0.031', '0')
+    """
+    return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"
 
 
 def rate(number: float, seconds: float) -> str:

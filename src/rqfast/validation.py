@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from typing import Any
 
@@ -142,11 +142,19 @@ def lease(value: Any, argument: str = "lease") -> _core.Lease[Any]:
     return value
 
 
-def step_result(name: str, result: Any) -> str:
-    """Return the result of a step as JSON. Up to 256 KiB can be saved."""
+def step_result(name: str, result: Any, encode: Callable[[Any], str | bytes] | None = None) -> str:
+    """Return the result of a step as JSON, like an event. Up to 256 KiB can be saved."""
     try:
-        text = orjson.dumps(result)
-    except TypeError as error:
+        try:
+            text = _core.make_publish(name, result).text.encode()
+        except TypeError:
+            # The queue's encoder comes second, because it may know only the queue's events.
+            if encode is None:
+                raise
+            text = _core.make_publish(name, result, encode=encode).text.encode()
+    except InvalidMessage as error:
+        raise InvalidMessage(f"the result of step {name!r} cannot be saved: {error}", "result") from error
+    except Exception as error:
         raise TypeError(f"the result of step {name!r} must be JSON, so that it can be saved: {error}") from error
     if len(text) > MAX_STEP_RESULT:
         raise InvalidMessage(
@@ -169,12 +177,8 @@ def reason(value: Any) -> str:
 
 
 def short_reason(value: Any) -> str:
-    """Check the reason of a `dead_letter` call, 64 KiB at most."""
-    text = reason(value)
-    size = len(text.encode())
-    if size > MAX_REASON:
-        raise InvalidMessage(f"reason must be at most 64 KiB, got {size:,} bytes", "reason")
-    return text
+    """Check the reason of a `dead_letter` call, and cut it to 64 KiB."""
+    return shortened_reason(reason(value))
 
 
 def shortened_reason(value: str) -> str:

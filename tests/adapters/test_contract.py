@@ -26,6 +26,10 @@ def test_a_task_runs_once_and_returns_its_result(running: Adapter, tmp_path: Pat
     assert file.read_text("utf-8") == "once\n"
 
 
+def test_a_big_integer_keeps_its_digits(running: Adapter) -> None:
+    assert ended(running, running.enqueue("add", 89490200001234567891, 1)) == ("done", 89490200001234567892)
+
+
 def test_a_task_that_fails_says_why(running: Adapter) -> None:
     state, error = ended(running, running.enqueue("fail", "no such customer"))
     assert state == "failed"

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -40,7 +43,7 @@ def test_priorities_order_a_group_and_select_groups(adapter: type[Adapter], tmp_
     queue = app.backend.transport
     assert [message.event["args"][0] for message in queue.peek("default/one")] == [100, 26, 1, 0, -1]
     found = {group.group_id: group.priority for group in queue.groups(prefix="default/of ")}
-    assert found == {"default/of -1": 0, "default/of 0": 0, "default/of 1": 1, "default/of 26": 2, "default/of 100": 4}
+    assert found == {"default/of -1": 0, "default/of 0": 1, "default/of 1": 2, "default/of 26": 2, "default/of 100": 4}
 
 
 @django_only
@@ -54,3 +57,104 @@ def test_a_task_with_a_priority_does_not_wait_for_others(running: Any, tmp_path:
     assert [running.result(task)[0] for task in others] == ["waiting"] * 12
     (tmp_path / "urgent").touch()
     assert [ended(running, task)[0] for task in others] == ["done"] * 12
+
+
+def in_project(folder: Path, program: str, **settings: Any) -> list[str]:
+    """Run a program in a new process with these settings, and return the lines that it prints."""
+    start = f"""
+import django, threading, time
+from django.conf import settings
+settings.configure(INSTALLED_APPS=["rqfast.adapters.django"], **{settings!r})
+django.setup()
+from django.db import transaction
+from django.tasks import task, task_backends
+from rqfast.adapters.django import worker
+
+@task
+def say(text): print(text)
+
+def work(alias, *results):
+    one = getattr(worker, alias)
+    def stop():
+        while not all(result.refresh() or result.is_finished for result in results):
+            time.sleep(0.02)
+        one.stop()
+    threading.Thread(target=stop, daemon=True).start()
+    one.run()
+"""
+    done = subprocess.run([sys.executable, "-c", start + program], cwd=folder, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()
+
+
+IN_FILE = {"BACKEND": "rqfast.adapters.django.RqfastBackend", "OPTIONS": {"url": "a.db", "concurrency": 1, "hooks": []}}
+
+
+def test_higher_bands_start_first(tmp_path: Path) -> None:
+    program = """
+import rqfast
+# Without the place for urgent tasks, only one task runs at a time.
+tasks = worker.default.subscriptions[0]
+worker.default = rqfast.Worker("a.db", concurrency=1)
+worker.default.on_startup(worker._create_table)
+worker.default.add(tasks)
+work("default", *[say.using(priority=priority).enqueue(priority) for priority in [-100, 0, 1, 50, 100] * 3])
+"""
+    said = [int(line) for line in in_project(tmp_path, program, TASKS={"default": IN_FILE})]
+    assert said == sorted([-100, 0, 1, 50, 100] * 3, reverse=True)
+
+
+@pytest.mark.parametrize("alias", ["emails", "Slow-Mail"])
+def test_a_worker_runs_only_the_tasks_of_its_alias(tmp_path: Path, alias: str) -> None:
+    program = f"""
+mail = say.using(backend={alias!r}).enqueue("mail")
+work("default", say.enqueue("own"))
+print(mail.refresh() or mail.status)
+work({alias!r}, mail)
+"""
+    assert in_project(tmp_path, program, TASKS={alias: IN_FILE, "default": IN_FILE}) == ["own", "READY", "mail"]
+
+
+def test_groups_work_with_the_backend_for_tests(tmp_path: Path) -> None:
+    assert in_project(tmp_path, 'say.using(group="Ann").enqueue("at once")') == ["at once"]
+
+
+@pytest.mark.parametrize(("mode", "warnings"), [(None, ["rqfast.W001"]), ("IMMEDIATE", [])])
+def test_tasks_in_the_file_of_the_project(tmp_path: Path, mode: str | None, warnings: list[str]) -> None:
+    program = """
+from django.core.checks import run_checks
+print([one.id for one in run_checks()])
+with transaction.atomic():
+    print(say.get_result(say.enqueue(1).id).status)
+transaction.set_autocommit(False)
+say.enqueue(2)
+transaction.rollback()
+print(task_backends["default"].transport.stats().messages)
+"""
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "a.db", "OPTIONS": {"transaction_mode": mode}}
+    said = in_project(tmp_path, program, TASKS={"default": IN_FILE}, DATABASES={"default": database})
+    assert said == [str(warnings), "READY", "1"]
+
+
+@pytest.mark.parametrize(("first", "second"), [(5, 0), (0, -5), (-100, -100)])
+def test_no_task_waits_for_a_delayed_one(tmp_path: Path, first: int, second: int) -> None:
+    from tests.adapters.django_app import App, add
+
+    backend, tomorrow = App(tmp_path).backend, datetime.now(UTC) + timedelta(days=1)
+    later = backend.enqueue(add.using(group="Ann", priority=first, run_after=tomorrow), (1, 2), {})
+    now = backend.enqueue(add.using(group="Ann", priority=second), (1, 2), {})
+    assert backend.transport.claim().key == now.id
+    assert backend.get_result(later.id).task.run_after == tomorrow
+
+
+def test_arguments_are_json(tmp_path: Path) -> None:
+    from django.tasks.exceptions import TaskResultDoesNotExist
+
+    from tests.adapters.django_app import App, add
+
+    backend = App(tmp_path).backend
+    assert backend.get_result(backend.enqueue(add, ({7: 2}, 2**70), {}).id).args == [{"7": 2}, 2**70]
+    with pytest.raises(ValueError, match="infinity"):
+        backend.enqueue(add, (float("inf"), 1), {})
+    with pytest.raises(TaskResultDoesNotExist):
+        backend.get_result("")

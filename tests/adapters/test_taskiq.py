@@ -14,7 +14,15 @@ import pytest
 
 pytest.importorskip("taskiq")
 
-from taskiq import AcknowledgeType, AsyncBroker, Context, TaskiqDepends, TaskiqScheduler
+from taskiq import (
+    AcknowledgeType,
+    AsyncBroker,
+    Context,
+    SimpleRetryMiddleware,
+    TaskiqDepends,
+    TaskiqMiddleware,
+    TaskiqScheduler,
+)
 from taskiq.api import run_receiver_task, run_scheduler_task
 from taskiq.depends.progress_tracker import TaskProgress
 from taskiq.exceptions import SendTaskError
@@ -265,6 +273,82 @@ def test_schedules_of_a_program(place: Place) -> None:
             for one in (often, later):
                 await one.unschedule()
             assert await broker.queue.schedules() == [] and await is_empty(broker)
+
+    run(scenario())
+
+
+def test_a_schedule_replaces_that_with_its_id(place: Place) -> None:
+    async def scenario() -> None:
+        broker = make_broker(place)
+        schedules = RqfastSchedules(broker)
+
+        @broker.task("remind")
+        async def remind() -> None: ...
+
+        async with broker:
+            for hours in (None, 1, 2, None):
+                kicker = remind.kicker().with_schedule_id("one")
+                if hours:
+                    await kicker.schedule_by_time(schedules, datetime.now(UTC) + timedelta(hours=hours))
+                else:
+                    await kicker.schedule_by_cron(schedules, "0 2 1 1 *")
+                waits = [round((one.due_at - one.published_at) / 3600) for one in await broker.queue.find("one")]
+                assert (waits, len(await broker.queue.schedules())) == (([hours], 0) if hours else ([], 1))
+
+    run(scenario())
+
+
+def test_a_receiver_without_startup_is_a_whole_worker(place: Place) -> None:
+    async def scenario() -> None:
+        broker = make_broker(place, visibility=2).with_result_backend(RqfastResults(place.url, queue=place.queue))
+        RqfastSchedules(broker)
+        yearly = {"cron": "0 2 1 1 *", "cron_offset": timedelta(hours=2)}
+        once = {"time": datetime.now(UTC) + timedelta(days=1)}
+        starts = []
+
+        @broker.task("slow", schedule=[yearly, once, {"time": datetime(2020, 1, 1)}])
+        async def slow() -> None:
+            starts.append(1)
+            await asyncio.sleep(3)
+
+        receiver = asyncio.create_task(run_receiver_task(broker))
+        try:
+            await (await slow.kiq()).wait_result(timeout=30)
+            assert starts == [1]
+            assert [one.next_at % 86400 for one in await broker.queue.schedules()] == [0]
+            assert [one.state for one in await broker.queue.find("slow/1")] == ["delayed"]
+        finally:
+            receiver.cancel()
+            await asyncio.wait([receiver])
+            await broker.shutdown()
+
+    run(scenario())
+
+
+def test_a_retry_may_start_before_the_first_attempt_is_acknowledged(place: Place) -> None:
+    async def scenario() -> None:
+        retried, calls = asyncio.Event(), []
+
+        class Slow(TaskiqMiddleware):
+            async def post_execute(self, message, result) -> None:
+                await retried.wait()
+
+        clock = Clock()
+        broker = make_broker(place, clock=clock).with_middlewares(SimpleRetryMiddleware(), Slow())
+        RqfastSchedules(broker)
+
+        @broker.task(schedule=[{"interval": 600}], retry_on_error=True)
+        async def report() -> None:
+            calls.append(1)
+            if len(calls) == 1:
+                raise ConnectionError
+            retried.set()
+
+        async with working(broker):
+            clock.advance(601)
+            await retried.wait()
+            await until(lambda: is_empty(broker), "both acks")
+        assert len(calls) == 2
 
     run(scenario())
 

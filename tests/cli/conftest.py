@@ -72,4 +72,4 @@ def place(request: pytest.FixtureRequest, folder: Path) -> Iterator[Place]:
     found.open().close()
     yield found
     if not embedded:
-        asyncio.run(drop_queue(*parse_database_url(url), found.name))
+        asyncio.run(drop_queue(parse_database_url(url), found.name))

@@ -76,8 +76,8 @@ def test_each_command_has_the_common_options_and_names_its_special_exit_codes() 
         assert words.endswith(epilog(name) or ""), name
         options = {option for parameter in command.params for option in parameter.opts}
         assert "--debug" in options, name
-        assert ("--json" in options) == (name not in ("demo", "soak", "web")), name
-        assert "--url" in options, name
+        assert ("--json" in options) == (name not in ("demo", "dev", "soak", "web")), name
+        assert ("--url" in options) == (name != "dev"), name
 
 
 def test_no_node_is_3(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -129,7 +129,7 @@ for missing in ("rich", "typer"):
         [sys.executable, "-c", code], env=environment(tmp_path), capture_output=True, text=True, timeout=SECONDS
     )
     assert (done.returncode, done.stdout) == (0, "2\n2\n")
-    assert done.stderr == "rqfast: the command line needs typer and rich: pip install 'rqfast[cli]'\n" * 2
+    assert done.stderr == "rqfast: the command line needs typer and rich: pip install '.[cli]' in rqfast's clone\n" * 2
 
 
 def test_the_library_does_not_import_the_command_line() -> None:

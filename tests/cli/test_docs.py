@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import difflib
 import re
 import shlex
 from collections.abc import Iterator
@@ -17,14 +18,17 @@ from tests.docs.session import commands as shown_commands
 DOCS = Path(__file__).parents[2] / "docs" / "cli.md"
 # Examples that run for a long time or need another program.
 LEFT_OUT = (
-    "rqfast demo", "rqfast hub", "rqfast soak", "rqfast inbox", "rqfast web", "rqfast work shop.",
+    "rqfast demo", "rqfast dev", "rqfast hub", "rqfast soak", "rqfast inbox", "rqfast web", "rqfast work shop.",
     "rqfast schedules pause", "rqfast schedules re", "rqfast schedules run",
 )  # fmt: skip
-# Parts of the output that differ in each run: ages, dates and numbers.
+# Parts of the output that differ in each run: times and rates.
 VARIES = (
-    (re.compile(r"[\d.,]+ (s|min|h)\b"), "AGE"),
+    (re.compile(r"[\d.,]+ (ms|s|min|h)\b"), "AGE"),
     (re.compile(r"\d{4}-\d\d-\d\d "), ""),
-    (re.compile(r"[\d.,:]*\d"), "0"),
+    (re.compile(r"\d\d:\d\d:\d\d([.,]\d+)?"), "TIME"),
+    (re.compile(r'(?<=["_]age":)[\d.e-]+'), "AGE"),
+    (re.compile(r"[\d.,]+/s\b"), "RATE"),
+    (re.compile(r"^((?:publish|claim and ack), \d+ \w+|publish_many) +[\d,]+"), r"\1 RATE"),
 )
 
 
@@ -76,6 +80,7 @@ def test_the_examples_do_what_they_show(folder: Path, monkeypatch: pytest.Monkey
     for block in blocks("docs/cli.md"):
         if block.title is not None:
             (folder / block.title).write_text(block.text, encoding="utf-8")
+    wrong = []
     for command, shown in examples():
         words = shlex.split(command)
         if words[0] == "export":
@@ -88,4 +93,6 @@ def test_the_examples_do_what_they_show(folder: Path, monkeypatch: pytest.Monkey
         else:
             ran = call(*words[1:])
         assert ran.status in (0, 1), (command, ran)
-        assert plain((ran.out + ran.err).splitlines()) == plain(shown), command
+        printed = plain((ran.out + ran.err).splitlines())
+        wrong += difflib.unified_diff(plain(shown), printed, "docs/cli.md", command, n=0, lineterm="")
+    assert not wrong, "\n".join(wrong)

@@ -141,7 +141,7 @@ def with_dead(place: Place) -> tuple[Place, list[int]]:
 def test_dead_letters_are_listed_and_shown(with_dead: tuple[Place, list[int]]) -> None:
     place, seqs = with_dead
     rows = [line.split() for line in call("dead", "list", *place.options).ok.lines]
-    assert [row[0] for row in rows] == ["id", *map(str, seqs)]
+    assert [row[0] for row in rows] == ["id", *map(str, reversed(seqs))]
     assert rows[1][1] == SHOWN and rows[1][-1] == "\\x1b[31mbroken"
     found = call("dead", "list", *place.options, "--group", GROUP, "--json").ok.json
     assert [one["seq"] for one in found] == [seqs[0], seqs[2]]

@@ -40,10 +40,11 @@ def test_one(place: Place) -> None:
 def test_only_one_that_waits(place: Place) -> None:
     options = [*place.options, "--key", "k", "--if-waiting"]
     seq = call("publish", "g", "1", *options, "skip", "--expires", "60").ok.out
-    assert call("publish", "h", "2", *options, "skip").ok.out == seq
+    assert call("publish", "h", "2", *options, "skip", "--expires", "60").ok.out == seq
     assert call("publish", "h", "3", *options, "replace", "--expires", "90").ok.out == seq
-    line = {"group_id": "h", "event": 4, "key": "k", "if_waiting": "skip"}
-    assert call("publish", *place.options, "--resume", "state", stdin=lines_of(line)).ok.out.startswith("Published 1 ")
+    line = {"group_id": "h", "event": 4, "key": "k", "if_waiting": "skip", "expires": 1}
+    ran = call("publish", *place.options, "--resume", "state", stdin=lines_of(line))
+    assert ran.ok.out == "Published 0 messages. Found 1 duplicate.\n"
     with place.open() as transport:
         (message,) = transport.find("k")
         assert (message.event, message.group_id) == (3, "g")
@@ -77,11 +78,12 @@ def test_messages_from_stdin(place: Place) -> None:
 def test_events_from_a_file(name: str, place: Place, folder: Path) -> None:
     data = lines_of(*ROWS)
     (folder / name).write_bytes(gzip.compress(data) if name.endswith("gz") else data)
-    for _ in range(2):
+    for new in (len(ROWS), 0):
         ran = call(
             "publish", *place.options, "--file", name, "--group-field", "customer", "--dedup-field", "n", "--json"
         )
-        assert ran.ok.json[0]["published"] == len(ROWS) and ran.json[0]["lines"] == len(ROWS)
+        assert ran.ok.json[0]["published"] == new and ran.json[0]["lines"] == len(ROWS)
+        assert ran.json[0]["duplicates"] == len(ROWS) - new
     with place.open() as transport:
         assert transport.stats().messages == len(ROWS)
         assert [message.event["n"] for message in transport.peek("3", 3)] == [3, 10, 17]

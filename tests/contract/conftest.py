@@ -129,7 +129,10 @@ def three_nodes(request: pytest.FixtureRequest) -> Database:
 
 
 def hub_on_file(request: pytest.FixtureRequest) -> Database:
-    database = embedded(request)
+    return with_own_hub(request, embedded(request))
+
+
+def with_own_hub(request: pytest.FixtureRequest, database: Database) -> Database:
     hub = HubInThread(database.url)
     request.addfinalizer(hub.close)
     request.getfixturevalue("monkeypatch").setenv("RQFAST_HUB", hub.address)
@@ -196,11 +199,16 @@ def clock() -> Clock:
     return Clock()
 
 
+def empty_database(request: pytest.FixtureRequest, engine: str) -> Database:
+    """It gets a new identity, so a hub that knows the old one would refuse its clients."""
+    database = ENGINES[BEHIND_HUB.get(engine, engine)](request)
+    database.drop(None)
+    return with_own_hub(request, database) if engine in BEHIND_HUB else database
+
+
 def queue_of(request: pytest.FixtureRequest, engine: str, colour: str, queue: str | None) -> Iterator[QueueUnderTest]:
     """Create a queue, sync or async. None is the default queue, in its own database."""
-    database = ENGINES[engine](request)
-    if queue is None:
-        database.drop(None)
+    database = empty_database(request, engine) if queue is None else ENGINES[engine](request)
     under_test = QueueUnderTest(BEHIND_HUB.get(engine, engine), colour, database, queue)
     yield under_test
     under_test.close()

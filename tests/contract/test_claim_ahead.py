@@ -8,7 +8,7 @@ import pytest
 
 import rqfast
 from tests.cluster import wait_until
-from tests.contract.views import Queue
+from tests.contract.views import Clock, Queue
 from tests.script import run_python
 
 AHEAD = {"claim_ahead": 8, "ack_soon": True}
@@ -92,3 +92,42 @@ queue.ack(queue.claim())
     assert (ran.returncode, ran.stderr) == (0, "")
     with rqfast.connect(tmp_path / "queue.db") as queue:
         assert [(lease.event, lease.attempts) for lease in queue.claim_many(limit=9)] == [(2, 1)]
+
+
+def test_each_prefix_has_its_own_leases(q: Queue) -> None:
+    view, other = q.open(**AHEAD), q.open()
+    view.publish_many([(f"{kind}/{n}", f"{kind}{n}") for n in range(3) for kind in "abc"])
+    assert [view.claim(prefix=prefix).event for prefix in ("a/", "b/")] == ["a0", "b0"]
+    assert [lease.event for lease in other.claim_many(limit=9)] == ["c0", "c1", "c2"]
+    assert [view.claim(prefix=prefix).event for prefix in ("b/", "a/", "a/")] == ["b1", "a1", "a2"]
+    assert view.claim(prefix="a/") is None
+
+
+@pytest.mark.parametrize("timers_ran", [False, True])
+@pytest.mark.parametrize("then", ["claim", "wait", "close"])
+def test_a_message_expires_while_it_waits_here(q: Queue, clock: Clock, then: str, timers_ran: bool) -> None:
+    view, other = q.open(claim_ahead=8, clock=clock), q.open(clock=clock)
+    view.publish_many([("report", "slow"), rqfast.Message("door", "open", expires=1), ("door", "lock")])
+    assert view.claim().event == "slow"
+    clock.advance(2)
+    if timers_ran:
+        assert other.claim(group_id="none") is None
+    if then == "wait":
+        wait_until("the dead letter", lambda: other.claim(group_id="none") is None and other.dead_letters())
+    if then != "claim":
+        view.close()  # It may have claimed the next message ahead.
+    lease = view.claim() if then == "claim" else other.claim(wait=30)
+    assert (lease.event, lease.attempts) == ("lock", 1)
+    assert [(dead.event, dead.reason, dead.attempts) for dead in other.dead_letters()] == [("open", "expired", 0)]
+
+
+def test_the_rest_of_a_run_expires_when_it_goes_back(q: Queue, clock: Clock) -> None:
+    view = q.open(clock=clock)
+    view.publish_many([rqfast.Message("g", n, expires=seconds) for n, seconds in enumerate((1, 1, 9))])
+    first, _, _ = view.claim_run(limit=3)
+    clock.advance(2)
+    assert view.claim() is None
+    assert view.peek("g")[0].expires_at is None
+    view.nack(first)
+    assert [lease.event for lease in view.claim_run(limit=3)] == [0, 2]
+    assert [(dead.event, dead.reason) for dead in view.dead_letters()] == [(1, "expired")]

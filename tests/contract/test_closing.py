@@ -11,9 +11,8 @@ from rqfast import Closed, connect, connect_async
 from tests.contract.views import Queue, run_async
 
 
+@pytest.mark.not_on("sync", reason="a call has ended when it returns")
 def test_closing_gives_back_a_claim_in_flight(q: Queue) -> None:
-    if q.colour == "sync":
-        pytest.skip("sync: a call has ended when it returns")
 
     async def script() -> None:
         transport = await connect_async(q.url, **q.options)
@@ -32,9 +31,8 @@ def test_closing_gives_back_a_claim_in_flight(q: Queue) -> None:
     assert lease.attempts == 1
 
 
+@pytest.mark.not_on("sync", reason="has its own test among those of opening")
 def test_closing_ends_a_waiting_claim(q: Queue) -> None:
-    if q.colour == "sync":
-        pytest.skip("sync: has its own test among those of opening")
 
     async def script() -> None:
         transport = await connect_async(q.url, **q.options)

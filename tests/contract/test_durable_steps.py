@@ -121,7 +121,10 @@ def test_what_cannot_be_saved(embedded_q: Queue) -> None:
 def test_a_queue_without_steps_has_no_trigger(embedded_q: Queue) -> None:
     view = embedded_q.open()
     view.publish("a", 1)
-    triggers = "SELECT count(*) FROM sqlite_master WHERE type='trigger'"
+    triggers = (
+        "SELECT count(*) FROM sqlite_master WHERE type='trigger' AND sql NOT LIKE '%INSTEAD OF%' "
+        "AND name NOT LIKE '%tracebacks_drop'"
+    )
     assert embedded_q.sql(triggers) == [(0,)]
     view.save_step(claimed(view), "charge", 1)
     assert embedded_q.sql(triggers) == [(1,)]

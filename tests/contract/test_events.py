@@ -176,7 +176,7 @@ class Opaque:
 
 
 def test_what_cannot_be_encoded_is_refused(q: Queue) -> None:
-    events: list[object] = [Opaque(), {1, 2}, {"a": Opaque()}, 2**64, -(2**63) - 1, [2**70], {1: 2}, 1j]
+    events: list[object] = [Opaque(), {1, 2}, {"a": Opaque()}, [2**70, Opaque()], {1: 2}, 1j]
     refused(q.open(), {repr(event): event for event in events})
 
 

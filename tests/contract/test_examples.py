@@ -12,7 +12,6 @@ from tests.contract.views import Queue, queue_name
 from tests.docs.pages import Block, blocks
 from tests.docs.programs import run_programs
 from tests.script import run_python
-from tests.selection import size
 
 URL = '"queue.db"'
 EXAMPLES = [
@@ -32,8 +31,9 @@ def test_the_examples_run_on_the_embedded_backend(tmp_path: Path) -> None:
     assert run_programs(tmp_path, [block.text for block in EXAMPLES]) == [block.output for block in EXAMPLES]
 
 
-@pytest.mark.parametrize("default_q", size(SYNC[-1:], SYNC[1:]), indirect=True)
-@pytest.mark.parametrize("block", size(EXAMPLES[:1], EXAMPLES), ids=lambda block: block.name)
+@pytest.mark.parametrize("default_q", SYNC, indirect=True)
+@pytest.mark.not_on("embedded", reason="the test above runs them there")
+@pytest.mark.parametrize("block", EXAMPLES, ids=lambda block: block.name)
 def test_the_example_runs_with_this_url(default_q: Queue, tmp_path: Path, block: Block) -> None:
     default_q.execute("DROP TABLE IF EXISTS done")
     ran = run_python(tmp_path, "-c", block.text.replace(URL, repr(default_q.url)))

@@ -41,9 +41,10 @@ def test_a_new_event_brings_its_own_time(q: Queue, clock: Clock) -> None:
     view.publish("g", 1, key="k", expires=60)
     clock.advance(50)
     view.publish("g", 2, key="k", if_waiting="skip", expires=60)
-    assert view.find("k")[0].expires_at == T + 60
-    view.publish("g", 3, key="k", if_waiting="replace", expires=60)
+    view.publish("g", 2, key="k", if_waiting="skip", expires=1)
     assert view.find("k")[0].expires_at == T + 110
+    view.publish("g", 3, key="k", if_waiting="replace", expires=30)
+    assert view.find("k")[0].expires_at == T + 80
     view.publish("g", 4, key="k", if_waiting="replace")
     assert view.find("k")[0].expires_at is None
 

@@ -220,10 +220,9 @@ def test_a_lease_that_ends_long_after_the_wait_wakes_nobody(q: Queue) -> None:
     assert view.claim("w", wait=0.3) is None
 
 
+@pytest.mark.not_on("three nodes", reason="of nodes, one is enough")
 def test_a_claim_that_waits_shortly_beside_one_that_waits_long(q: Queue) -> None:
     """The short claim is sent because there was work, and returns while the long one waits for a distant poll."""
-    if q.engine == "three nodes":
-        pytest.skip("of nodes, one is enough")
     view, other = q.open(max_poll=NEVER), q.open()
     view.publish_many([("low", 1), ("low too", 1)])
     take(view)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable
 from typing import Any
 
@@ -53,8 +54,8 @@ def test_replace_changes_the_event_and_keeps_the_place(q: Queue, clock: Clock, s
     view.publish("g", "later")
     assert view.publish("h", 2, 3, rank=9, delay=900, headers={"h": 2}, key="k", if_waiting="replace") == seq
     (found,) = view.find("k")
-    assert (found.event, found.headers) == (2, {"h": 2})
-    kept = ("seq", "group_id", "rank", "due_at", "published_at", "priority", "attempts", "state")
+    assert (found.event, found.headers, found.attempts) == (2, {"h": 2}, 0)
+    kept = ("seq", "group_id", "rank", "due_at", "published_at", "priority", "state")
     assert [getattr(found, name) for name in kept] == [getattr(before, name) for name in kept]
     assert view.publish("h", 3, key="k", if_waiting="replace") == seq
     assert view.find("k")[0].headers == {}
@@ -113,6 +114,59 @@ def test_many_at_once(q: Queue) -> None:
     events = {key: [message.event for message in view.find(key)] for key in ("k", "plain", "old", "new")}
     assert events == {"k": [1], "plain": [5], "old": [6], "new": [7, 8]}
     assert sorted(group.group_id for group in view.groups()) == ["a", "b", "d", "g"]
+
+
+def test_one_request_leaves_the_same_as_one_call_after_the_other(q: Queue, clock: Clock) -> None:
+    choose = random.Random(1).choice
+    news = [
+        Message(
+            "g", n, key=choose("abcdefgh"), rank=choose((0, 0, 1)), delay=choose((0, 0, 50)),
+            expires=choose((None, 10, 99)), if_waiting=choose((None, *MODES)),
+        )
+        for n in range(48)
+    ]  # fmt: skip
+    view, left = q.open(clock=clock), []
+    for step in (1, 16):
+        for start in range(0, len(news), step):
+            view.publish_many(news[start : start + step])
+        left.append([(one.event, one.rank, one.due_at, one.expires_at) for one in view.peek("g", limit=99)])
+        view.purge("g")
+    assert left[0] == left[1] and 8 < len(left[0]) < 48
+
+
+def test_the_last_replace_wins_although_groups_travel_apart(q: Queue) -> None:
+    view = q.open()
+    news = [Message(f"g{n % 23}", n, key=f"k{n % 10}", if_waiting="replace") for n in range(60)]
+    view.publish_many([Message(f"g{n % 23}", 0) for n in range(600)] + news)
+    assert [[one.event for one in view.find(f"k{n}")] for n in range(10)] == [[n] for n in range(50, 60)]
+
+
+@pytest.mark.parametrize("later", [{"delay": 60}, {"rank": 1}], ids=str)
+def test_the_newest_value_is_delivered_last(q: Queue, later: dict[str, Any]) -> None:
+    view = q.open()
+    view.publish("g", 1, key="k", **later)
+    view.publish("g", 2, key="k")
+    view.publish("g", 3, key="k", if_waiting="replace")
+    assert [message.event for message in view.peek("g")] == [2, 3]
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("state", ["parked", "deferred"])
+def test_the_new_time_counts_from_when_it_can_be_claimed(q: Queue, clock: Clock, state: str, mode: Any) -> None:
+    view = q.open(clock=clock)
+    seq = view.publish("g", 1, key="k", expires=5)
+    WAITING[state](view, clock)
+    view.publish("g", 2, key="k", if_waiting=mode, expires=10)
+    clock.advance(69)
+    assert view.claim("w", wait=10).seq == seq
+
+
+def test_a_skip_does_not_die_with_the_last_attempt_of_a_dead_worker(q: Queue, clock: Clock) -> None:
+    view = q.open(clock=clock)
+    view.publish("g", 1, key="k", expires=5)
+    WAITING["expired"](view, clock)
+    view.publish("g", 2, key="k", if_waiting="skip")
+    assert view.claim("w", wait=10).attempts == 1
 
 
 def test_a_copy_with_a_known_dedup_id_does_not_wait(q: Queue) -> None:

@@ -118,11 +118,11 @@ def test_the_reason_of_a_dead_letter_at_its_limit(sq: Queue) -> None:
     lease = view.claim("w", 600)
     assert lease is not None
     most = "é" * (32 << 10)
-    for refused in (lambda: view.dead_letter(lease, most + "x"), lambda: view.dead_letter_many([lease], most + "x")):
-        with pytest.raises(InvalidMessage, match="reason must be at most 64 KiB, got 65,537 bytes"):
-            refused()
     view.dead_letter(lease, most)
-    assert [letter.reason for letter in view.dead_letters()] == [most]
+    view.publish_many([("g", 2), ("g", 3)])
+    view.dead_letter(view.claim("w", 600), most + "x")
+    view.dead_letter_many([view.claim("w", 600)], "x" + most)
+    assert [letter.reason for letter in view.dead_letters()] == [most, most, "x" + most[:-1]]
 
 
 # -- numbers -----------------------------------------------------------------------------------------------

@@ -265,9 +265,8 @@ def test_connect_gives_the_class_of_the_engine(q: Queue) -> None:
         assert isinstance(view.transport, rqfast.AsyncTransport)
 
 
+@pytest.mark.not_on("async", reason="see the next test")
 def test_the_sync_class_opens_at_once(q: Queue) -> None:
-    if q.colour == "async":
-        pytest.skip("async: see the next test")
     if q.engine == "embedded":
         made: list[Any] = [rqfast.SqliteTransport(q.url.removeprefix("sqlite:///"), **q.options)]
     else:
@@ -282,9 +281,8 @@ def test_the_sync_class_opens_at_once(q: Queue) -> None:
             used(view)
 
 
+@pytest.mark.not_on("sync", reason="see the test before")
 def test_the_async_class_opens_when_entered_or_at_its_first_call(q: Queue) -> None:
-    if q.colour == "sync":
-        pytest.skip("sync: see the test before")
 
     async def use(transport: Any) -> None:
         await transport.publish("g", 1)
@@ -325,9 +323,8 @@ def test_a_client_where_the_url_belongs_is_refused(kind: str) -> None:
         getattr(rqfast, kind)(object(), "http://127.0.0.1:4001")
 
 
+@pytest.mark.not_on("sync", reason="a call has ended when it returns")
 def test_calls_of_the_twin_start_at_the_call(q: Queue) -> None:
-    if q.colour == "sync":
-        pytest.skip("sync: a call has ended when it returns")
 
     async def script() -> list[Any]:
         async with rqfast.connect_async(q.url, **q.options) as transport:
@@ -339,9 +336,8 @@ def test_calls_of_the_twin_start_at_the_call(q: Queue) -> None:
     assert seqs == sorted(seqs)
 
 
+@pytest.mark.not_on("sync", reason="belongs to no loop")
 def test_the_twin_belongs_to_the_loop_it_was_first_used_on(q: Queue) -> None:
-    if q.colour == "sync":
-        pytest.skip("sync: belongs to no loop")
     view: Any = q.open()
     used(view)
 
@@ -353,9 +349,8 @@ def test_the_twin_belongs_to_the_loop_it_was_first_used_on(q: Queue) -> None:
     used(view)
 
 
+@pytest.mark.not_on("async", reason="has its own test")
 def test_a_sync_call_inside_a_running_loop_works(q: Queue) -> None:
-    if q.colour == "async":
-        pytest.skip("async: has its own test")
     view = q.open()
 
     async def inside() -> None:

@@ -13,12 +13,12 @@ from tests.contract.views import Queue, run_async
 
 Script = Callable[[Any], Awaitable[None]]
 
+pytestmark = pytest.mark.not_on("sync", reason="a sync transport makes its calls in order anyway")
+
 
 @pytest.fixture
 def run(q: Queue) -> Callable[[Script], None]:
-    """Run a script on an async transport. A sync transport makes its calls in order anyway."""
-    if q.colour == "sync":
-        pytest.skip("one call after another")
+    """Run a script on an async transport."""
 
     def run_script(script: Script) -> None:
         async def on_transport() -> None:
@@ -138,8 +138,6 @@ def test_one_that_is_cancelled_holds_up_nobody(run: Callable[[Script], None]) ->
 
 
 def test_closing_ends_what_was_begun(q: Queue) -> None:
-    if q.colour == "sync":
-        pytest.skip("one call after another")
 
     async def script() -> None:
         transport = await rqfast.connect_async(q.url, **q.options)

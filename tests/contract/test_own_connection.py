@@ -137,9 +137,8 @@ def test_what_is_refused(embedded_q: Queue, own: sqlite3.Connection) -> None:
 
 
 @pytest.mark.cluster("connection= on a cluster")
+@pytest.mark.not_on("embedded", "hub on file", reason="embedded takes it")
 def test_a_cluster_refuses_it(q: Queue) -> None:
-    if q.engine == "embedded":
-        pytest.skip("embedded takes it")
     t = q.open()
     with pytest.raises(rqfast.InvalidMessage, match="SQLite"):
         t.publish("g", 1, connection=object())

@@ -120,9 +120,8 @@ def test_a_bad_item_stops_it_and_all_before_it_are_in(q: Queue, place: int) -> N
     assert list(caught.value.seqs) == [row[0] for row in q.sql(f"SELECT seq FROM {q.table('messages')} ORDER BY seq")]
 
 
+@pytest.mark.not_on("sync", reason="async iterables are the twin's")
 def test_the_twin_takes_async_iterables(q: Queue) -> None:
-    if q.colour == "sync":
-        pytest.skip("sync: async iterables are the twin's")
 
     async def items() -> AsyncIterator[tuple[str, int]]:
         for n in range(100):
@@ -137,10 +136,9 @@ def test_the_twin_takes_async_iterables(q: Queue) -> None:
     assert drain(q.open()) == {"g": list(range(100))}
 
 
+@pytest.mark.not_on("async", reason="an iterable cannot wait for the transport")
 def test_what_the_iterable_publishes_itself_is_in_as_well(q: Queue) -> None:
     """The iterable runs in the caller's thread and may use the transport."""
-    if q.colour == "async":
-        pytest.skip("async: an iterable cannot wait for the transport")
     view = q.open()
 
     def items() -> Iterator[tuple[str, int]]:

@@ -196,9 +196,8 @@ def test_what_ended_a_block_is_not_hidden_by_a_failure(q: Queue, caplog: pytest.
     assert any(record.levelname == "ERROR" for record in caplog.records)
 
 
+@pytest.mark.not_on("async", reason="flush does not block")
 def test_waiting_in_a_callback_is_refused(q: Queue) -> None:
-    if q.colour == "async":
-        pytest.skip("async: flush does not block")
     view = q.open()
     told: list[BaseException] = []
     done = threading.Event()
@@ -222,9 +221,8 @@ def test_waiting_in_a_callback_is_refused(q: Queue) -> None:
     view.flush()
 
 
+@pytest.mark.not_on("sync", reason="the caller itself waits for room")
 def test_what_stood_in_line_at_close_is_told(q: Queue) -> None:
-    if q.colour == "sync":
-        pytest.skip("sync: the caller itself waits for room")
 
     async def work() -> None:
         queue: Any = await rqfast.connect_async(q.url, max_in_flight=1, **q.options)
@@ -236,9 +234,8 @@ def test_what_stood_in_line_at_close_is_told(q: Queue) -> None:
     run_async(work(), "a close with messages in line")
 
 
+@pytest.mark.not_on("async", reason="the loop ends first, so it is closed or flushed by hand")
 def test_a_script_that_ends_has_sent_all(q: Queue, tmp_path: Path) -> None:
-    if q.colour == "async":
-        pytest.skip("async: the loop ends first, so it is closed or flushed by hand")
     script = (
         f"import rqfast; t = rqfast.connect({q.url!r}, **{q.options!r})\nfor n in range(3000): t.publish_soon('g', n)"
     )

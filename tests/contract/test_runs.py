@@ -138,10 +138,9 @@ def test_waiting(q: Queue) -> None:
     assert view.claim_run("w", 30, 5, wait=0.05) == []
 
 
+@pytest.mark.not_on("sync", reason="one thread has one call at a time")
 def test_runs_and_other_claims_of_one_batch(q: Queue) -> None:
     """Each run has its own token, and no group is claimed twice."""
-    if q.colour == "sync":
-        pytest.skip("one thread has one call at a time")
     view = q.open()
     for group in "abcdef":
         fill(view, 2, group)
@@ -179,9 +178,8 @@ def test_acks_one_by_one(q: Queue) -> None:
     assert view.claim_run("w", 30, 3)[0].event == 3
 
 
+@pytest.mark.not_on("sync", reason="one thread has one call at a time")
 def test_acks_one_by_one_that_share_a_batch(q: Queue) -> None:
-    if q.colour == "sync":
-        pytest.skip("one thread has one call at a time")
     view = q.open()
     fill(view, 100)
     run = take(view, 100)

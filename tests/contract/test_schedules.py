@@ -114,6 +114,57 @@ def test_the_same_declaration_changes_nothing(q: Queue, clock: Clock) -> None:
     assert schedule.next_at == pytest.approx(clock.now + 2 * HOUR, abs=1)
 
 
+def test_a_new_event_does_not_delay_the_next_run(q: Queue, clock: Clock) -> None:
+    view = q.open(clock=clock)
+    start = clock.now
+    for day in range(7):
+        view.schedule("s", timedelta(days=7), "a", {"release": day}, catch_up=("all", "last")[day % 2])
+        clock.advance(DAY)
+    assert runs(view) == [start + 7 * DAY]
+
+
+def test_runs_do_not_pile_up_while_only_other_groups_are_served(q: Queue, clock: Clock, caplog) -> None:
+    view = q.open(clock=clock)
+    modes = ("last", "none", "all")
+    for mode in modes:
+        view.schedule(mode, timedelta(hours=1), "a", mode, catch_up=mode)
+    view.publish("a", "no run")
+    view.run_schedule("last")
+    for _ in range(4):
+        clock.advance(HOUR)
+        assert view.claim("w", prefix="other/") is None
+    assert [one.event for one in view.peek("a")] == ["no run", "last", *["all"] * 4, "last", "none"]
+    assert "schedule 'last' skips its previous run" in caplog.text and "schedule 'all'" not in caplog.text
+    clock.advance(HOUR + 10 * MINUTE)
+    view.claim("w", prefix="other/")
+    assert [one.event for one in view.peek("a")] == ["no run", "last", *["all"] * 5, "last"]
+
+
+def test_a_run_that_has_begun_is_not_replaced(q: Queue, clock: Clock) -> None:
+    view = q.open(clock=clock)
+    start = clock.now
+    view.schedule("s", timedelta(hours=1), "a")
+    clock.advance(HOUR)
+    view.nack(view.claim("w"))
+    clock.advance(HOUR)
+    view.claim("w", prefix="other/")
+    assert runs(view) == [start + HOUR, start + 2 * HOUR]
+
+
+def test_cron_follows_the_time_of_day_if_the_queue_is_ahead(q: Queue) -> None:
+    pytest.importorskip("cronsim")
+    q.open().publish("b", 1, delay=DAY)
+    q.execute(f"UPDATE {q.table('state')} SET t=t+?", 3 * HOUR)
+    view = q.open()
+    before = datetime.now(UTC)
+    view.schedule("later", f"0 {(before.hour + 2) % 24} * * *", "later")
+    view.schedule("often", "* * * * * *", "a")
+    lease = view.claim("w", 60, wait=30)
+    assert lease.group_id == "a" and view.peek("later") == []
+    assert before <= datetime.fromisoformat(lease.headers["run_at"]) <= datetime.now(UTC) + timedelta(seconds=5)
+    assert view.schedules()[0].next_at == (before.timestamp() // HOUR + 2) * HOUR
+
+
 def test_a_changed_declaration_keeps_a_run_that_is_due(q: Queue, clock: Clock) -> None:
     view = q.open(clock=clock)
     start = clock.now

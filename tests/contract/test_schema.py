@@ -234,6 +234,8 @@ def test_the_default_queue_is_not_made_beside_the_tables_of_harel(default_q: Que
     """Otherwise, harel's and rqfast's workers would use two queues."""
     for statement in HAREL_TABLES:
         default_q.execute(statement)
+    default_q.execute("INSERT INTO harel_transport_messages(group_id,event) VALUES('old','7')")
+    default_q.execute("INSERT INTO harel_transport_groups(group_id) VALUES('old')")
     for options in ({}, {"create": False}):
         with pytest.raises(SchemaError, match=r'pass prefix="harel" .* pass a name such as queue='):
             default_q.open(**options)
@@ -242,7 +244,16 @@ def test_the_default_queue_is_not_made_beside_the_tables_of_harel(default_q: Que
     default_q.open(queue="orders").publish("g", 1)
     with pytest.raises(SchemaError, match='pass prefix="harel"'):
         default_q.open()
-    assert default_q.open(prefix="harel").claim("w") is None
+    assert order(default_q.open(prefix="harel")) == [("old", 7)]
+
+
+def test_empty_tables_of_harel_only_cause_a_warning(default_q: Queue, caplog: pytest.LogCaptureFixture) -> None:
+    for statement in HAREL_TABLES:
+        default_q.execute(statement)
+    with pytest.raises(SchemaError, match='pass prefix="harel"'):
+        default_q.open(create=False)
+    assert default_q.open().publish("g", 1) == 1
+    assert 'pass prefix="harel"' in caplog.text
 
 
 def test_a_default_queue_that_was_there_first_is_opened_beside_the_tables_of_harel(default_q: Queue) -> None:

@@ -16,6 +16,7 @@ import pytest
 
 import rqfast
 from rqfast import OutcomeUnknown, PublishIncomplete, RqfastError, SchemaError, StatementError
+from rqfast.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
 from tests.contract.conftest import COLOURS
@@ -74,7 +75,7 @@ class Told:
         with closing(sqlite3.connect(path)) as database:
             with_own = database.execute("SELECT count(*) FROM messages WHERE group_id='own'").fetchone()[0]
         assert marks == with_own, "the caller's own statement without its message"
-        report = asyncio.run(verify(str(path), False))
+        report = asyncio.run(verify(parse_database_url(str(path))))
         assert report.findings == [] and report.status == OK
 
 

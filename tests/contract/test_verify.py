@@ -9,13 +9,15 @@ import pytest
 
 from rqfast import Message
 from rqfast.database_url import parse_database_url
-from rqfast.sql.names import INDEXES, TRIGGERS, VIEWS
+from rqfast.sql.objects import LEGACY_TRIGGERS as TRIGGERS
+from rqfast.sql.objects import required
 from rqfast.verify.report import DISAGREE, OK, Report
 from rqfast.verify.run import verify
 from tests.contract.conftest import BOTH, queue_of
 from tests.contract.views import Clock, Queue, View, queue_name
 from tests.fault.load import Load
 
+TABLES, INDEXES, VIEWS = ([one.name for one in required() if one.kind == kind] for kind in ("table", "index", "view"))
 # Sync or async makes no difference here.
 ONCE = [param for param in BOTH if param.values[0][1] == "sync"]
 
@@ -33,8 +35,8 @@ def default_q(request: pytest.FixtureRequest) -> Iterator[Queue]:
 
 
 def look(q: Queue, *, repair: bool = False, wait: float = 20) -> Report:
-    url, is_rqlite = parse_database_url(q.url)
-    return asyncio.run(verify(url, is_rqlite, queue=q.queue or "", repair=repair, wait=wait))
+    where = parse_database_url(q.url)
+    return asyncio.run(verify(where, queue=q.queue or "", repair=repair, wait=wait))
 
 
 def sound(report: Report) -> None:
@@ -54,7 +56,9 @@ def fill(q: Queue, clock: Clock) -> View:
         view.dead_letter(lease, "broken")
     for lease in view.claim_many("w", 60, 2):
         view.nack(lease, 50)
-    assert len(view.claim_many("w", 60, 4)) == 4
+    running = view.claim_many("w", 60, 4)
+    assert len(running) == 4
+    view.save_step(running[0], "first", 1, 60)
     assert len(view.claim_run("w", 60, 5)) == 2
     return view
 
@@ -227,9 +231,9 @@ def test_an_index_that_is_another_is_made_anew(q: Queue, clock: Clock) -> None:
 def test_triggers_stand_all_or_none(default_q: Queue, clock: Clock, trigger: str) -> None:
     q = default_q
     view = fill(q, clock)
-    there = "SELECT count(*) FROM sqlite_master WHERE type='trigger'"
+    there = "SELECT count(*) FROM sqlite_master WHERE type='trigger' AND name GLOB 'rqfast_old_*'"
     if q.sql(there) == [(0,)]:
-        assert q.engine == "embedded", "a fresh file has no old workers"
+        assert q.engine in ("embedded", "hub on file"), "a fresh file has no old workers"
         return
     q.execute(f"DROP TRIGGER {q.table(trigger)}")
     [found] = look(q).findings
@@ -243,7 +247,7 @@ def test_triggers_stand_all_or_none(default_q: Queue, clock: Clock, trigger: str
     drain(view, clock)
 
 
-@pytest.mark.parametrize("table", ["messages", "groups", "state", "lane", "dedup", "dead"])
+@pytest.mark.parametrize("table", TABLES)
 def test_a_table_that_is_missing_is_named(q: Queue, clock: Clock, table: str) -> None:
     fill(q, clock)
     q.execute(f"DROP TABLE {q.table(table)}")
@@ -255,7 +259,15 @@ def test_a_table_that_is_missing_is_named(q: Queue, clock: Clock, table: str) ->
 
 def test_a_column_that_is_missing_is_named(q: Queue, clock: Clock) -> None:
     fill(q, clock)
+    # SQLite keeps a column as long as a trigger or a view uses it. The triggers of a view go with it.
+    uses = "SELECT name FROM sqlite_master WHERE type<>'table' AND instr(sql,'headers') AND instr(sql,?1)"
+    find = f"SELECT type,name,sql FROM sqlite_master WHERE name IN ({uses}) OR tbl_name IN ({uses}) ORDER BY type"
+    objects = q.sql(find, q.table("messages"))
+    for kind, name, _ in objects:
+        q.execute(f'DROP {kind} "{name}"')
     q.execute(real(q, "ALTER TABLE {messages} DROP COLUMN headers"))
+    for _, _, text in reversed(objects):
+        q.execute(text)
     report = look(q)
     assert [(found.check, found.subject) for found in report.findings] == [("tables", "headers")]
 

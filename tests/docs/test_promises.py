@@ -9,29 +9,35 @@ import pytest
 from tests.docs.pages import ROOT, pages, read
 
 NAMED = re.compile(r"`(\w+/test_\w+\.py)::(\w*)`")
-# Tables with a test for each promise, and their minimum number of rows.
-TABLES = {
-    "docs/guarantees.md": ("## The rules", 80),
-    "docs/limits.md": ("# Limits", 30),
-    "SECURITY.md": ("## Tests", 14),
+# The sections of docs/proofs.md: the page with the promises, where they begin, and their minimum number.
+SECTIONS = {
+    "Guarantees": ("docs/guarantees.md", "## The rules", 80),
+    "Sizes and timeouts": ("docs/limits.md", "## Sizes", 30),
+    "Security": ("SECURITY.md", "## What is tested", 14),
 }
 TOLD = [*(page for page in ("CONTRIBUTING.md", "SECURITY.md") if (ROOT / page).is_file()), *pages()]
 
 
-@pytest.mark.parametrize("page", [page for page in TABLES if (ROOT / page).is_file()])
-def test_each_promise_has_its_tests(page: str) -> None:
-    heading, least = TABLES[page]
-    table = read(page).partition(heading)[2].partition("## Soak")[0]
-    lines = table.splitlines()
-    heads = [lines[place - 1] for place, line in enumerate(lines) if line.startswith("|--")]
-    promises = [line for line in lines if line.startswith("| ") and line not in heads]
+def entries(text: str) -> list[str]:
+    """Return the items of lists and the rows of tables, without their headers."""
+    return re.findall(r"^[-|] (.*)$(?!\n\|--)", text, re.MULTILINE)
+
+
+@pytest.mark.parametrize("section", SECTIONS)
+def test_each_promise_has_its_tests(section: str) -> None:
+    page, heading, least = SECTIONS[section]
+    promises = entries(read(page).partition(heading)[2].partition("## Soak")[0])
+    table = read("docs/proofs.md").partition(f"## {section}\n")[2].partition("\n## ")[0]
+    proofs = dict(row.split(" | ") for row in entries(table))
     assert len(promises) >= least
-    assert [row for row in promises if "::test_" not in row and "](" not in row] == []
+    assert [promise for promise in promises if not promise.startswith(tuple(proofs))] == []
+    assert [words for words in proofs if not any(promise.startswith(words) for promise in promises)] == []
+    assert [words for words, tests in proofs.items() if "::test_" not in tests] == []
     assert len(NAMED.findall(table)) == table.count("::")
 
 
 def test_each_rule_is_told() -> None:
-    found = re.findall(r"^\| \*\*(\d+)\. ", read("docs/guarantees.md"), re.MULTILINE)
+    found = re.findall(r"^- \*\*(\d+)\. ", read("docs/guarantees.md"), re.MULTILINE)
     assert found == [str(number) for number in range(1, 14)]
 
 

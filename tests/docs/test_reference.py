@@ -13,21 +13,17 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.docs.pages import DOCS, read
+from tests.docs.pages import pages, read
 
 ENTRY = re.compile(r"^::: ([\w.]+)$", re.MULTILINE)
-REFERENCE = sorted(path.name for path in (DOCS / "reference").glob("*.md"))
 # Pages name some functions by their module `rqfast.connect`, which users do not import.
-NAMED = [
-    name.replace("rqfast.connect.", "rqfast.")
-    for page in REFERENCE
-    for name in ENTRY.findall(read(f"docs/reference/{page}"))
-]
+NAMED = [name.replace("rqfast.connect.", "rqfast.") for page in pages() for name in ENTRY.findall(read(page))]
 # In addition to `rqfast` itself.
 PUBLIC_MODULES = (
     "rqfast.adapters.django",
     "rqfast.adapters.starlette",
     "rqfast.adapters.taskiq",
+    "rqfast.devserver",
     "rqfast.observe",
     "rqfast.observe.otel",
     "rqfast.observe.prometheus",

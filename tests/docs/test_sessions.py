@@ -20,8 +20,8 @@ CLUSTER = "The same on a cluster"
 
 def test_start_in_five_minutes(tmp_path: Path) -> None:
     session = Session(tmp_path)
-    session.save(blocks("docs/start.md", "python"))
-    for block in blocks("docs/start.md", "console"):
+    session.save(blocks("docs/index.md", "python"))
+    for block in blocks("docs/index.md", "console"):
         session.run(block)
 
 

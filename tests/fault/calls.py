@@ -95,6 +95,17 @@ def _check_publish(q: QueueUnderTest, view: View, state: None, seq: int) -> None
     assert rows(q, "seq, group_id, event") == [(seq, GROUP, '"new"')]
 
 
+def _check_next_publish(q: QueueUnderTest, view: View, first: int, seq: int) -> None:
+    assert rows(q, "seq, event") == [(first, '"a"'), (seq, '"new"')]
+
+
+def _indexed(view: View) -> int:
+    """Publish under a prefix that has an index."""
+    view.publish_many([(f"{GROUP}{n}", n) for n in range(200)])
+    view.ack_many(view.claim_many("w", 60, limit=200, prefix=GROUP))
+    return _published(view)
+
+
 def _check_again(q: QueueUnderTest, view: View, state: tuple[int, str], seq: int) -> None:
     assert seq == state[0]
     assert rows(q, "seq, event") == [(seq, '"first"')]
@@ -392,6 +403,7 @@ def _out_of_order(view: View, run: list[Lease], **more: Any) -> object:
 
 CALLS = [
     Call("publish", _nothing, lambda view, _: view.publish(GROUP, "new"), _check_publish),
+    Call("next publish", _published, lambda view, _: view.publish(GROUP, "new"), _check_next_publish),
     Call(
         "publish with a rank",
         _nothing,
@@ -457,6 +469,9 @@ CALLS = [
     Call("refused ack that hands on", _stranger, _refused_hand_on, _check_refused),
     Call("refused ack with statements", _stranger, _refused_hand_on_with, _check_refused),
     Call("claim", _published, lambda view, _: view.claim("w", 60), _check_claim),
+    Call("claim of a group", _published, lambda view, _: view.claim("w", 60, group_id=GROUP), _check_claim),
+    Call("claim of a prefix", _published, lambda view, _: view.claim("w", 60, prefix=GROUP), _check_claim),
+    Call("claim of a large prefix", _indexed, lambda view, _: view.claim("w", 60, prefix=GROUP), _check_claim),
     Call(
         "claim with min_priority",
         _of_two_priorities,

@@ -56,6 +56,16 @@ def joined(call: Future[Any], what: str, timeout: float = 30) -> Any:
 
 
 @pytest.mark.parametrize("call", EACH)
+@pytest.mark.normal_run(
+    "sync-publish",
+    "async-publish with statements",
+    "async-claim",
+    "sync-claim_run",
+    "sync-ack",
+    "async-ack that hands on",
+    "async-nack",
+    "async-drop_dead_letters",
+)
 def test_the_leader_hangs_after_it_applied_a_call(q: FaultyQueue, call: Call) -> None:
     """The reply never comes. The client gets the first answer from the next leader."""
     view = q.open(timeout=25)
@@ -125,6 +135,7 @@ def terminate(node: Node) -> None:
 
 
 @pytest.mark.parametrize("end", [kill, pause, terminate])
+@pytest.mark.normal_run("sync-kill", "async-kill", "sync-pause", "async-terminate")
 def test_a_leader_ends_under_load(q: FaultyQueue, end: Callable[[Node], None]) -> None:
     load = Load(publishers=6, workers=6, count=100)
     load.start(lambda: q.open(timeout=30))
@@ -141,6 +152,7 @@ def test_a_leader_ends_under_load(q: FaultyQueue, end: Callable[[Node], None]) -
     assert rows(q) == []
 
 
+@pytest.mark.normal_run("async")
 def test_one_leader_after_another_ends_under_load(q: FaultyQueue) -> None:
     load = Load(publishers=4, workers=4, count=150)
     load.start(lambda: q.open(timeout=30))
@@ -171,6 +183,7 @@ def test_connections_cut_again_and_again_under_load(q: FaultyQueue) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.normal_run("sync-0", "async-1", "async-2")
 def test_faults_of_all_kinds_under_load(q: FaultyQueue, seed: int) -> None:
     """A seed fixes the faults, but not which requests they hit."""
     draw = random.Random(seed)

@@ -10,6 +10,7 @@ import pytest
 
 import rqfast
 from rqfast import LeaseLost, OutcomeUnknown, RqfastError, Unavailable
+from rqfast.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
 from tests.cluster import Node, wait_until
@@ -106,5 +107,5 @@ def _without_room(node: Node, room: int) -> None:
         there = [row for row in rows if row.group_id not in ("acked", "lease", "many")]
         assert len(there) == len(seqs), "published twice, or lost"
         assert {row.event[0]: row.seq for row in there} == seqs
-    report = asyncio.run(verify(node.url, True))
+    report = asyncio.run(verify(parse_database_url(node.url)))
     assert (report.findings, report.untold, report.status) == ([], [], OK)

@@ -45,6 +45,7 @@ def url(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.normal_run("file-killed", "three nodes-killed", "three nodes-restarted", "three nodes-paused")
 def test_nothing_is_lost_doubled_or_out_of_order(url: str, fault: str) -> None:
     asyncio.run(work_through_faults(url, fault))
 

@@ -150,6 +150,7 @@ def test_a_leader_steps_down_in_the_midst_of_a_batch(mortal: FaultyQueue, crew: 
 # -- others ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.nightly("test_each_node_in_turn_ends_under_load also ends followers")
 def test_followers_end_under_load(mortal: FaultyQueue, crew: Crew) -> None:
     """No call fails."""
     crew.start(lambda: mortal.open(timeout=30))
@@ -166,6 +167,7 @@ def test_followers_end_under_load(mortal: FaultyQueue, crew: Crew) -> None:
 
 
 @pytest.mark.parametrize("end", [kill, terminate])
+@pytest.mark.normal_run("kill")
 def test_each_node_in_turn_ends_under_load(mortal: FaultyQueue, crew: Crew, end: Callable[[Node], None]) -> None:
     crew.start(lambda: mortal.open(timeout=30))
     for node in mortal.cluster.nodes:
@@ -273,6 +275,7 @@ def lead(cluster: Cluster, node: Node) -> None:
     wait_until(f"{node} to lead", leads)
 
 
+@pytest.mark.nightly("two shorter tests also move nodes")
 def test_all_nodes_move_each_while_it_leads(direct: QueueUnderTest, mortal_nodes: Cluster, crew: Crew) -> None:
     """In the end all configured addresses are wrong. Clients use those they have learned."""
     direct.url = mortal_nodes.url

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from rqfast.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
 from tests.cluster import Cluster, Node
@@ -41,7 +42,7 @@ def version(node: Node) -> str:
 
 def check_agree(cluster: Cluster) -> None:
     cluster.wait_applied()
-    report = asyncio.run(verify(cluster.url, True))
+    report = asyncio.run(verify(parse_database_url(cluster.url)))
     assert (report.status, report.findings, report.untold) == (OK, [], [])
     assert len(report.nodes) == 3 and len(report.tables) > 5
 

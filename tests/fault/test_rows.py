@@ -8,12 +8,13 @@ from typing import Any
 
 import pytest
 
+from rqfast._core import for_prefix
 from rqfast.backends.rqlite.replies import RETURNING
 from rqfast.sql import Statements
 from tests.contract.conftest import ClusterDatabase
 from tests.contract.views import QueueUnderTest, View, queue_name
 from tests.devserver import DevDatabase, DevServer
-from tests.fault.calls import EACH, Call, empty
+from tests.fault.calls import EACH, GROUP, Call, empty
 from tests.fault.conftest import FaultyQueue
 from tests.proxy import Change, Exchange, Proxy, is_write
 
@@ -65,7 +66,8 @@ def answers_at_once(q: QueueUnderTest, proxy: Proxy, call: Call) -> None:
         if "error" not in results[-1]:
             assert len(sent) == len(results)
             assert ["RETURNING " in text for text, *_ in sent] == ["columns" in result for result in results]
-            assert "values" in results[-1]
+            # A publish that follows another one needs only its seq.
+            assert "values" in results[-1] or (call.name == "next publish" and results[0]["last_insert_id"] == answer)
 
 
 @on_nodes
@@ -88,7 +90,7 @@ def test_the_calls_are_one_request_each_and_make_every_statement_that_has_rows(
     everything = statements.queue | statements.operate
     # tests/subscriptions/test_inbox_faults.py covers `table_outcome`.
     wanted = RETURNING - {"lanes_claim_heads", "table_outcome"}
-    assert {name for name in wanted if everything[name] in sent} == wanted
+    assert {name for name in wanted if for_prefix(everything[name], json.dumps([GROUP])) in sent} == wanted
 
 
 # -- a server that omits rows ------------------------------------------------------------------------------

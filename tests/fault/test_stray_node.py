@@ -10,6 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 import rqfast
+from rqfast.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
 from tests.cluster import Cluster, Node
@@ -104,7 +105,7 @@ def test_a_stray_node_that_answers_alone_is_not_used(stray: Node) -> None:
 def test_verify_ignores_a_stray_node_with_the_id_of_a_member(real: Cluster, stray: Node) -> None:
     rqfast.connect(real.url, queue=queue_name()).close()
     real.wait_applied()
-    report = asyncio.run(verify(address(*real.nodes, stray), True))
+    report = asyncio.run(verify(parse_database_url(address(*real.nodes, stray))))
     assert (report.status, report.findings, report.untold) == (OK, [], [])
 
 

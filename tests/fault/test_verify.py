@@ -11,9 +11,12 @@ from contextlib import closing
 import pytest
 
 import rqfast
+from rqfast.database_url import parse_database_url
+from rqfast.sql.objects import required
 from rqfast.verify.report import DISAGREE, OK, UNKNOWN, Report
 from rqfast.verify.run import verify
 from tests.cluster import Cluster, Node, wait_until
+from tests.moving.stored.write import fill
 
 pytestmark = pytest.mark.cluster
 
@@ -32,7 +35,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 def look(cluster: Cluster, *, wait: float = 10) -> Report:
-    return asyncio.run(verify(cluster.url, True, wait=wait))
+    return asyncio.run(verify(parse_database_url(cluster.url), wait=wait))
 
 
 def write_into(node: Node, *statements: str) -> None:
@@ -153,7 +156,7 @@ def test_a_cluster_with_passwords() -> None:
         report = look(cluster)
         assert report.status == OK and "p@ss" not in repr(report) and "p%40ss" not in repr(report)
         with pytest.raises(rqfast.ConfigError) as caught:
-            asyncio.run(verify(cluster.url.replace("%25w", "wrong"), True))
+            asyncio.run(verify(parse_database_url(cluster.url.replace("%25w", "wrong"))))
         assert "wrong" not in str(caught.value)
 
 
@@ -161,4 +164,20 @@ def test_without_a_leader_it_cannot_be_told(cluster: Cluster) -> None:
     for node in cluster.followers():
         node.kill()
     with pytest.raises(rqfast.Unavailable):
-        asyncio.run(verify(cluster.url, True, wait=2))
+        asyncio.run(verify(parse_database_url(cluster.url), wait=2))
+
+
+def test_a_difference_in_any_table_or_trigger_is_found(cluster: Cluster) -> None:
+    with rqfast.connect(cluster.url, queue="all") as transport:
+        fill(transport)
+    cluster.execute("INSERT INTO rqfast_all_workers VALUES('w',1,1,'{}')")
+    cluster.execute("INSERT INTO rqfast_all_selections VALUES('w',1,'[]')")
+    cluster.execute("INSERT INTO rqfast_all_tracebacks SELECT seq,'Traceback' FROM rqfast_all_dead")
+    cluster.execute("INSERT OR IGNORE INTO rqfast_all_day_offset VALUES(1,0)")
+    cluster.wait_applied()
+    assert look(cluster).status == OK
+    follower = cluster.followers()[0]
+    write_into(follower, "DROP TRIGGER rqfast_all_history_add")
+    tables = [f"rqfast_all_{one.name}" for one in required() if one.kind == "table"]
+    write_into(follower, *(f"DELETE FROM {table}" for table in tables))
+    assert differences(look(cluster)).keys() == {*tables, "indexes, views, triggers"}

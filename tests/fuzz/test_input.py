@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import math
+import re
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import orjson
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
 import rqfast
 from rqfast import ConfigError, InvalidMessage, RqfastError
+from tests.cli import command
 from tests.fuzz.test_replies import FUZZ
 from tests.selection import size
 
@@ -181,15 +184,18 @@ def _writable(value: Any) -> bool:
 @settings(FUZZ, max_examples=size(80, 200))
 @given(st.lists(lines, max_size=5))
 def test_lines_are_published_up_to_the_first_that_is_none(given_lines: list[bytes]) -> None:
-    lines = pytest.importorskip("rqfast.cli.jsonl")
-    text = [(number, line) for number, line in enumerate(given_lines, 1) if line.strip()]
-    messages, fault = lines.parse(lines.LineFormat(), text)
-    with rqfast.connect(":memory:") as queue:
-        try:
-            count = len(queue.publish_many(messages))
-        except rqfast.PublishIncomplete as stopped:
-            in_queue = stopped.index if isinstance(stopped.__cause__, (InvalidMessage, TypeError)) else None
-            assert queue.stats().messages == in_queue and stopped.unknown == 0  # noqa: PT017
-        else:
-            assert count == queue.stats().messages == len(messages)
-            assert (fault is None) is (len(messages) == len(text))
+    def publish(data: bytes) -> tuple[int, int]:
+        with tempfile.TemporaryDirectory() as folder, rqfast.connect(url := f"{folder}/q.db") as queue:
+            ran = command.call("publish", "--url", url, "--format=jsonl", "--encoding=utf-8", stdin=b"\n" + data)
+            assert ran.status == 0 or re.search(r"line \d+", ran.err), ran.err
+            return ran.status, queue.stats().messages
+
+    # Equal deduplication ids would make the result of a line depend on the others.
+    assume(sum(b"dedup_id" in line for line in given_lines) <= 1)
+    status = count = 0
+    for line in given_lines:
+        status, stored = publish(line + b"\n")
+        count += stored
+        if status:
+            break
+    assert publish(b"".join(line + b"\n" for line in given_lines)) == (status, count)

@@ -83,5 +83,8 @@ def fields(name: str, reply: Reply) -> tuple[int, str | None, object]:
 def _steady(value: Any) -> Any:
     if isinstance(value, tuple):
         name, inner = value
+        if name == "version":
+            # A released server reports v8.43.4, and one built from its source only 8.
+            return name, inner.removeprefix("v").partition(".")[0]
         return (name, type(inner).__name__ if name in _VARIABLE else _steady(inner))
     return [_steady(item) for item in value] if isinstance(value, list) else value

@@ -85,6 +85,8 @@ class Habits:
         self.keys = random.Random(-1 - seed).choice((0.0, 0.0, 0.5))
         # The share of requests from processes that write the file themselves.
         self.single = 0.0
+        # The share of requests that use the stored procedures if they can.
+        self.stored = 0.0
 
 
 def drive(statements: Statements, queue: str | None, seed: int, steps: int, **habits: object) -> Counter[str]:
@@ -172,6 +174,11 @@ def _plain(world: World, habits: Habits) -> None:
 def _request(world: World, habits: Habits) -> None:
     choose = habits.choose
     is_crowded = len(world.oracle.messages) >= habits.crowd
+    if habits.stored and not is_crowded and choose.random() < 0.1:
+        # Only publishes that follow each other go without an outcome.
+        for count in (1, 1, 2):
+            news = [Pub(choose.choice(habits.groups)) for _ in range(count)]
+            world.request("A", news, behind=choose.choice(habits.behind), fate=choose.choice(habits.fates), stored=True)
     if habits.races and choose.random() < habits.races:
         plans = {name: _calls(habits, is_crowded) for name in "AB"}
         world.race(plans, choose.choice(habits.behind))
@@ -183,6 +190,7 @@ def _request(world: World, habits: Habits) -> None:
         fate=choose.choice(habits.fates),
         tidy=choose.choice((None, None, None, 0, 2)),
         single=habits.single > 0 and choose.random() < habits.single,
+        stored=habits.stored > 0 and choose.random() < habits.stored,
     )
 
 

@@ -18,9 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import rqfast
-from tests.selection import size
 
-STEP = size(2, 1)
 NOW = 5000.0
 NEXT = [("next", n) for n in range(4)]
 TABLES = ("messages", "groups", "rqfast_dedup", "rqfast_dead", "rqfast_state", "sqlite_sequence", "own")
@@ -148,7 +146,7 @@ def main() -> None:
         path = folder / f"{last}.db"
         shutil.copy(folder / "first.db", path)
         code = fork(path, last)
-        last += STEP
+        last += 1
     sys.exit(code)
 
 

@@ -48,6 +48,21 @@ class Clock(selectors.SelectSelector):
         return []
 
 
+class Post:
+    """A request in the simulated network. Like a real one, it continues until it is closed."""
+
+    def __init__(self, send, node, *request):
+        self.node, self._send, self._task = node, lambda: send(node, *request), None
+
+    async def reply(self, endpoint):
+        self._task = self._task or asyncio.create_task(self._send())
+        return await asyncio.shield(self._task)
+
+    def close(self):
+        if self._task is not None:
+            self._task.cancel()
+
+
 class Backend(RqliteBackend):
     """The connections of one process to the database. They delay, lose and repeat requests, and lose replies."""
 
@@ -56,7 +71,8 @@ class Backend(RqliteBackend):
         nodes = ["http://one", "http://two"]
         super().__init__(TransportOptions(hub=hub), nodes, False, None, None, timeout, timeout)
         self.world = world
-        self._client.post = self._post
+        self._client._new_post = lambda *request: Post(self._post, *request)
+        self._client._endpoint = lambda post: None
         # When this process finds a leader again.
         self._leader_at = 0.0
         # Cleared while the process hangs. A dead process hangs forever.
@@ -250,9 +266,11 @@ class World:
         results: list[dict[str, Any]] = []
         self.db.execute("BEGIN IMMEDIATE")
         try:
-            for text, *parameters in orjson.loads(body):
+            for statement in orjson.loads(body):
+                text, *parameters = [statement] if isinstance(statement, str) else statement
                 found = self.db.execute(text, parameters)
                 results.append({"columns": [], "values": found.fetchall()} if found.description else {})
+                results[-1]["last_insert_id"] = found.lastrowid
         except sqlite3.IntegrityError as error:
             self.db.execute("ROLLBACK")
             return orjson.dumps({"results": [*results, {"error": str(error)}]})

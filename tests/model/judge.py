@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import orjson
+import pytest
 
 from rqfast import LeaseLost, OutOfOrder
 from rqfast._core import (
@@ -49,7 +50,7 @@ OPERATIONS = {
     "give back": UNCLAIM,
 }
 HOW = {operation: how for how, operation in OPERATIONS.items()}
-READS = ("claim_heads", "run_claim")
+READS = ("claim_heads", "run_claim", "stored_claim")
 # Added to a hint when a timer is due.
 TIMER_DUE = 1024
 # How many leases in hand are remembered.
@@ -122,8 +123,9 @@ class Judge(Tables):
         )
         leads = [id(lead) for lead in client.leads(batch)]
         self.written += [self._writes[lead][1] for lead in leads if lead in self._writes]
-        named = zip(program.names, slots, strict=True)
-        reads = [sorted(rows, key=_place if name == "run_claim" else None) for name, rows in named if name in READS]
+        names = [name for name in program.names if name.startswith(READS)]
+        named = zip(names, replies[0].claimed, strict=True)
+        reads = [sorted(rows, key=_place if name == "run_claim" else None) for name, rows in named]
         for place, (block, rows) in enumerate(zip(request.blocks, reads, strict=True)):
             self._compare_block(block, rows, _token(client, lane, place, block))
         for call, result in [self._saves[lead] for lead in leads if lead in self._saves]:
@@ -133,7 +135,8 @@ class Judge(Tables):
             self.counts["single"] += 1
         self._check_hint(request, batch, program, slots[-1][0][-1])
         outcome = batch.resolve(replies[0], resolved_at, orjson.loads, lambda: resolved_at)
-        assert outcome.t == self.oracle.time
+        assert outcome.t == (self.oracle.time if replies[0].hint is not None else now)
+        self.counts["no outcome"] += replies[0].hint is None
         self._check_settled(request, verdicts, outcome)
         told = [call.future.value if seq is not None else None for call, seq in zip(request.news, seqs, strict=True)]
         assert told == seqs, f"seqs told: {told}, right are {seqs}"
@@ -266,7 +269,7 @@ class Judge(Tables):
         turns = {name: self.oracle.groups[name].turn for name in may}
         assert turns[group] == min(turns.values()), f"{group!r} out of turn: {turns}"
         run = self.oracle.hand_out_run(f"{token}+{self.oracle.turn}", claim.visibility, group, claim.limit)
-        assert rows == [[*row, message.due] for row, message in zip(self._claimed(run), run, strict=True)]
+        assert rows == [[*row[:-1], message.due, row[-1]] for row, message in zip(self._claimed(run), run, strict=True)]
         self.counts["run"] += 1
         self.counts["long run"] += len(run) > 1
 
@@ -287,6 +290,8 @@ class Judge(Tables):
             group = self.oracle.groups[message.group]
             row: Row = [message.seq, message.group, message.event, message.rank, message.headers, message.published_at]
             rows.append([*row, message.key, message.attempts, message.held_until, group.priority, group.turn])
+            # A claim may round this time to 15 digits.
+            rows[-1].append(message.expires and pytest.approx(message.expires, rel=1e-14))
         return rows
 
     def _check_hint(self, request: Request, batch: Batch, program: Program | SingleProgram, hint: int | None) -> None:
@@ -304,7 +309,7 @@ class Judge(Tables):
         assert marked.keys() == self.oracle.groups.keys()
         seen = [group for group in self.oracle.claimable() if request.claims or marked[group] == 0]
         highest = max((self.oracle.groups[group].priority for group in seen), default=-1)
-        top = min(highest, 0) if program.names[-1] in ("outcome", "single_outcome") else highest
+        top = highest if program.names[-1] == "outcome_high" else min(highest, 0)
         tidy = batch.cleanup_priority
         assert hint >= top, f"the hint is {hint}, groups of priority {top} are claimable"
         if tidy is not None and request.claims:
@@ -410,7 +415,7 @@ def _leases(value: Any) -> list[Lease[Any]]:
 
 def _place(row: Row) -> Row:
     """Return the sort key of a row in a run: rank, due time and seq."""
-    return [row[FIELDS.index("rank")], row[-1], row[0]]
+    return [row[FIELDS.index("rank")], row[-2], row[0]]
 
 
 def _story(request: Request, answers: list[Answer], reads: list[list[Row]]) -> str:

@@ -10,9 +10,8 @@ from collections import Counter
 from dataclasses import replace
 from typing import ClassVar
 
-from hypothesis import note
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+from hypothesis.stateful import RuleBasedStateMachine, invariant
 
 from rqfast.sql import Statements
 
@@ -45,6 +44,7 @@ from .plans import (
     Send,
     Take,
 )
+from .shrinking import rule
 from .stores import Store
 from .world import World
 
@@ -53,7 +53,7 @@ priorities = st.sampled_from(PRIORITIES)
 min_priorities = st.sampled_from(MIN_PRIORITIES)
 pauses = st.sampled_from(PAUSES)
 
-# Each step draws few values, from lists that start with the simplest item, because hypothesis shrinks these best.
+# Each step draws few values, because drawing is slow.
 messages = st.sampled_from(
     [
         Pub("a", priority, rank, delay, dedup, headers)
@@ -108,12 +108,16 @@ class QueueMachine(RuleBasedStateMachine):
     """
 
     statements: ClassVar[Statements] = Statements(None)
+    # The steps of the newest history.
+    steps: ClassVar[list[tuple]]
     counts: ClassVar[Counter[str]] = Counter()
 
     def __init__(self) -> None:
         super().__init__()
         self.store = Store()
-        self.world = World(self.store, self.statements, None, note)
+        type(self).steps = []
+        self.told: list[str] = []
+        self.world = World(self.store, self.statements, None, self.told.append)
         self.calls: list[Plan] = []
         self.is_checked = False
 
@@ -155,7 +159,7 @@ class QueueMachine(RuleBasedStateMachine):
         if then is None:
             return
         calls, self.calls = self.calls, []
-        note(f"# {then}: {calls}")
+        self.told.append(f"# {then}: {calls}")
         self.world.wait(then.after)
         self.world.request(then.client, calls, behind=then.behind, fate=then.fate, tidy=then.tidy)
         self.is_checked = False
@@ -233,7 +237,7 @@ class TwoQueuesMachine(QueueMachine):
     def __init__(self) -> None:
         super().__init__()
         self.other = self.world
-        self.world = World(self.store, self.named, "orders", note)
+        self.world = World(self.store, self.named, "orders", self.told.append)
 
     @rule()
     def go_to_the_other_queue(self) -> None:
@@ -241,11 +245,12 @@ class TwoQueuesMachine(QueueMachine):
         self.world, self.other = self.other, self.world
 
     @invariant()
-    def the_other_queue_stays_as_it_is(self) -> None:
-        """Check that a queue does not change the other one."""
+    def agrees(self) -> None:
+        """Also check that a queue does not change the other one."""
         if not self.is_checked:
             self.other.check_tables()
             self.other.check_hints()
+        super().agrees()
 
     def teardown(self) -> None:
         """Add up the events of both queues."""

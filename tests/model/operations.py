@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from math import inf
 from typing import Any
 
-from .oracle import NO_PRIORITY, PARKED, DeadLetter, Group, Message, Oracle, Schedule
+from .oracle import NO_PRIORITY, OVERDUE, PARKED, DeadLetter, Group, Message, Oracle, Schedule
 
 
 class AdminCall:
@@ -129,13 +130,16 @@ class AdminCall:
         return self._at < len(self.seqs)
 
     def _schedule(self, oracle: Oracle) -> bool:
-        name, next_at, *declared = self.group[0]
+        name, _, *declared = self.group[0]
         known = oracle.schedules.get(name)
+        period = json.loads(declared[2])[0]
+        next_at = int(oracle.time) + period
         if known is None:
             oracle.schedules[name] = Schedule(next_at, *declared)
         elif [known.group, known.event, known.rule] != declared:
             # A run that is due stays.
-            known.next_at = known.next_at if known.next_at <= oracle.time else next_at
+            if known.next_at > oracle.time and json.loads(known.rule)[0] != period:
+                known.next_at = next_at
             known.group, known.event, known.rule = declared
         oracle.next_timer = oracle.first_timer()
         return False
@@ -152,11 +156,16 @@ class AdminCall:
         return False
 
     def _run_timers(self, oracle: Oracle) -> bool:
-        for name, expected, following, runs in self.group:
+        missed = []
+        for name, expected, following, runs, *last in self.group:
             known = oracle.schedules.get(name)
             if known is None or (expected is not None and (known.paused or known.next_at != expected)):
                 continue
             self.done += 1
+            if any(last):
+                missed.append((last[0], known.group, known.last_at))
+                group = oracle.groups.setdefault(known.group, Group(0, oracle.new_turn))
+                group.priority = max(group.priority, 0)
             for headers, at in runs:
                 oracle.last_seq += 1
                 seq = oracle.last_seq
@@ -165,6 +174,15 @@ class AdminCall:
                 group.priority = max(group.priority, 0)
                 known.last_at = at
             known.next_at = known.next_at if following is None else following
+        for seq, group_id, due in missed:
+            one = oracle.messages.get(seq)
+            has_steps = any(saved == seq for saved, _ in oracle.steps)
+            if one and (one.due, one.attempts, one.holder) == (due, 0, None) and not has_steps:
+                del oracle.messages[seq]
+            oracle.drain(group_id)
+        return self._expire(oracle)
+
+    def _expire(self, oracle: Oracle) -> bool:
         over = oracle.expired(oracle.time)
         for message in [one for one in over if not one.attempts][: self.step]:
             priority = oracle.groups[message.group].priority
@@ -172,7 +190,7 @@ class AdminCall:
             oracle.dead[message.seq] = DeadLetter(message, max(0, priority), "expired", message.error, oracle.time)
             oracle.drain(message.group)
         for message in [one for one in over if one.attempts][: self.step]:
-            message.expires = None
+            message.expires = OVERDUE if message.attempts == 1 and message.holder not in (None, PARKED) else None
         oracle.next_timer = oracle.first_timer()
         return False
 

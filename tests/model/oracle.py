@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import NamedTuple
 
+# The `expires` of a message whose time has ended during its first lease.
+OVERDUE = 32e9
 PARKED = "__parked__"
 # A deferral moves the clock at least this far, so that the message goes behind all that are due now.
 LEAST_STEP = 1e-6
@@ -243,6 +245,10 @@ class Oracle:
         self._give_back_rests([self.messages[one.seq] for one in accepted if one.how in PUT_BACK])
         for one in accepted:
             self._settle_one(self.messages[one.seq], one)
+        for message in [m for m in self.messages.values() if m.expires == OVERDUE and not m.attempts]:
+            del self.messages[message.seq]
+            priority = max(0, self.groups[message.group].priority)
+            self.dead[message.seq] = DeadLetter(message, priority, "expired", message.error, self.time)
         for one in settlements:
             self.drain(one.group)
         return verdicts
@@ -321,11 +327,11 @@ class Oracle:
             if new.dedup is not None and new.dedup in self.dedup:
                 seqs.append(self.dedup[new.dedup].seq)
                 continue
-            waiting = self._waiting(new.key, base) if new.if_waiting else None
+            waiting = self._waiting(new.key) if new.if_waiting else None
             if waiting is None:
                 self._add(seq, new)
             else:
-                self._meet(waiting, new, base)
+                self._meet(waiting, new)
             seqs.append(seq if waiting is None else waiting.seq)
             if new.dedup is not None:
                 self.dedup[new.dedup] = Known(seq if waiting is None else waiting.seq, self.time + window)
@@ -346,21 +352,25 @@ class Oracle:
         self.messages[seq] = message
         self.last_seq = seq
 
-    def _meet(self, waiting: Message, new: New, base: int) -> None:
-        """Apply a publish to the message with its key that waits. Those after `base` are of the same request."""
-        if waiting.seq <= base:
-            self._end_expired(waiting.group)
+    def _meet(self, waiting: Message, new: New) -> None:
+        """Apply a publish to the message with its key that waits."""
+        if waiting.holder not in (None, PARKED) and waiting.attempts:
+            waiting.attempts, waiting.expires = waiting.attempts - 1, None
+        self._end_expired(waiting.group)
+        ready = max(waiting.due, self.time + new.delay, waiting.held_until if waiting.holder else 0)
+        expires = None if new.expires is None else ready + new.expires
         if new.if_waiting == REPLACE:
-            waiting.event, waiting.headers = new.event, new.headers
-            waiting.expires = None if new.expires is None else self.time + new.delay + new.expires
+            waiting.event, waiting.headers, waiting.expires = new.event, new.headers, expires
+            waiting.attempts, waiting.error = 0, None
+        elif waiting.expires is not None:
+            waiting.expires = expires and max(waiting.expires, expires)
 
-    def _waiting(self, key: str | None, base: int) -> Message | None:
-        """Return the last message with this key that waits, else the first one after `base`, of the same request."""
+    def _waiting(self, key: str | None) -> Message | None:
+        """Of the messages with this key that wait, return the one that is delivered last."""
         over = {message.seq for message in self.expired(self.time) if not message.attempts}
         over |= {seq for seq, _ in self.steps}
-        found = {m.seq: m for m in self.messages.values() if m.key == key and not self.in_work(m) and m.seq not in over}
-        old, new = [seq for seq in found if seq <= base], [seq for seq in found if seq > base]
-        return found[max(old) if old else min(new)] if found else None
+        found = [m for m in self.messages.values() if m.key == key and not self.in_work(m) and m.seq not in over]
+        return max(found, key=Message.order, default=None)
 
     def _end_expired(self, group: str) -> None:
         """End the expired leases of a group, so that their holders cannot settle its messages."""

@@ -29,6 +29,9 @@ WRITER = Path(__file__).with_name("writer.py")
 class Store:
     """A database in memory."""
 
+    # What rqlite says about each statement of the last transaction.
+    results: Sequence[dict[str, Any]] = ()
+
     def __init__(self) -> None:
         self.db = sqlite3.connect(":memory:", isolation_level=None, cached_statements=256)
 
@@ -38,11 +41,13 @@ class Store:
 
     def transaction(self, program: Program, lane: str = "") -> Slots:
         """Run the statements in one transaction, in the process that owns the lane. Return the rows of each."""
-        slots = []
+        slots, self.results = [], []
         self.db.execute("BEGIN IMMEDIATE")
         try:
             for text, *parameters in program:
-                slots.append([list(row) for row in self.db.execute(text, parameters)])
+                cursor = self.db.execute(text, parameters)
+                slots.append([list(row) for row in cursor])
+                self.results.append({"last_insert_id": cursor.lastrowid})
         except BaseException:
             self.db.execute("ROLLBACK")
             raise
@@ -176,7 +181,8 @@ class ServerStore(Store):
         self._connection.close()
 
     def transaction(self, program: Program, lane: str = "") -> Slots:
-        return _rows(self._post("/db/execute?transaction", program))
+        self.results = self._post("/db/execute?transaction", program)
+        return _rows(self.results)
 
     def crash(self, program: Program, after: int, lane: str = "") -> None:
         """Make the last statement fail, because a server finishes every transaction that it can."""

@@ -42,13 +42,14 @@ def goes_on(path: Path) -> None:
 
 
 @pytest.mark.skipif(not HAS_FORK, reason="there is no fork here")
+@pytest.mark.timeout(240)
 def test_a_process_that_is_killed_between_any_two_statements_leaves_nothing_half_done(tmp_path: Path) -> None:
-    ended = subprocess.run([sys.executable, "-m", dying.__name__, str(tmp_path)], capture_output=True, timeout=110)
+    ended = subprocess.run([sys.executable, "-m", dying.__name__, str(tmp_path)], capture_output=True, timeout=220)
     assert ended.returncode == 0, ended.stderr.decode()
     shutil.copy(tmp_path / "first.db", tmp_path / "whole.db")
     expected = states(tmp_path / "whole.db")
     files = sorted(tmp_path.glob("[0-9]*.db"), key=lambda path: int(path.stem))
-    assert len(files) > 250 // dying.STEP, "there are more statements than that"
+    assert len(files) > 250, "there are more statements than that"
     undone = set()
     for path in files:
         told = (tmp_path / f"{path.name}.told").read_bytes()

@@ -11,7 +11,7 @@ import pytest
 
 import rqfast
 from rqfast import Lease, LeaseLost
-from rqfast.sql import statements
+from rqfast.sql.loader import FILES
 from tests.contract.views import Clock
 from tests.selection import RUN_ALL
 
@@ -109,11 +109,7 @@ class History:
     def claim(self) -> None:
         visibility = self.choose.choice((5.0, 30.0))
         lease = self.queue.claim("w", visibility)
-        if lease is None and self.model.claimable():
-            # A group that waits for one limit was next, but another one forbids it. The next one is tried soon.
-            self.clock.advance(0.2)
-            lease = self.queue.claim("w", visibility)
-            assert lease or not self.model.claimable(), f"nothing was claimed, allowed are {self.model.claimable()}"
+        assert lease or not self.model.claimable(), f"nothing was claimed, allowed are {self.model.claimable()}"
         if lease is not None:
             self.model.claim(lease, visibility)
 
@@ -190,21 +186,20 @@ def test_no_limit_is_exceeded_and_no_group_waits_forever(seed: int) -> None:
     History(seed).run()
 
 
-# Mistakes in the SQL: file, old text, new text.
+# Mistakes in the SQL as it is sent, with the tables in braces: old text, new text.
 MUTANTS = {
-    "claims of one request are not counted": ("limits.sql", "{limit_counts}.prefix))-1", "{limit_counts}.prefix))"),
-    "one claim too many in a period": ("schema.sql", "{last_claim(l)})+1-", "{last_claim(l)})-"),
-    "a period is too short": ("schema.sql", "c.at>{t}-{x}.seconds", "c.at>{t}-{x}.seconds/2"),
-    "only one limit of a group applies": ("queue.sql", "s.size<=length({x})", "s.size=1"),
-    "groups that are retried later take a place": ("schema.sql", " AND r.locked_by<>'__parked__'", ""),
-    "no group continues when another one ends": ("queue.sql", "again={t} WHERE again>", "again=again WHERE again>"),
-    "no group continues when time has passed": ("schema.sql", "0.001+min(", "9e9+min("),
-    "groups wait for a limit that was removed": (
-        "limits.sql",
-        "SET waits_for=NULL WHERE group_id",
-        "SET turn=turn WHERE group_id",
+    "claims of one request are not counted": ("excluded.prefix)))-1", "excluded.prefix)))"),
+    "one claim too many in a period": ("c.number DESC LIMIT 1)+1-", "c.number DESC LIMIT 1)-"),
+    "a period is too short": ("c.at>(SELECT t FROM {state})-l.seconds", "c.at>(SELECT t FROM {state})-l.seconds/2"),
+    "only one limit of a group applies": ("s.size<=length(", "s.size=1 AND length("),
+    "groups that are retried later take a place": (
+        "{m_running} WHERE locked_by<>'__parked__'",
+        "{m_lock} WHERE locked_by NOTNULL",
     ),
-    "an expired lease takes a place again": ("queue.sql", "UNION ALL SELECT 1 FROM {limits_of(m.group_id)}", ""),
+    "no group continues when another one ends": ("WHERE +l.again>", "WHERE 0 AND l.again>"),
+    "no group continues when time has passed": ("0.001+min(", "9e9+min("),
+    "groups wait for a limit that was removed": ("SET waits_for=NULL WHERE group_id", "SET turn=turn WHERE group_id"),
+    "an expired lease takes a place again": ("s.size<=length(m.group_id)", "0"),
 }
 
 
@@ -214,20 +209,13 @@ def run_histories() -> None:
         History(seed).run()
 
 
-def _forget_statements() -> None:
-    statements.read_statements.cache_clear()
-    statements._templates.cache_clear()
-
-
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_model_finds_a_mutant(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    file, old, new = MUTANTS[name]
-    text = statements._TEXTS[file]
-    assert old in text, f"{file} has changed: this mutant is none"
-    monkeypatch.setitem(statements._TEXTS, file, text.replace(old, new))
-    _forget_statements()
-    try:
-        with pytest.raises((AssertionError, LeaseLost)):
-            run_histories()
-    finally:
-        _forget_statements()
+    old, new = MUTANTS[name]
+    sources = [FILES.templates(source) for source in ("queue/", "operate/", "schema.sql")]
+    places = [(texts, statement) for texts in sources for statement in texts if old in texts[statement]]
+    assert places, "the SQL has changed: this mutant is none"
+    for texts, statement in places:
+        monkeypatch.setitem(texts, statement, texts[statement].replace(old, new))
+    with pytest.raises((AssertionError, LeaseLost)):
+        run_histories()

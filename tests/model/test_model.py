@@ -6,13 +6,12 @@ import os
 from collections import Counter
 
 import pytest
-from hypothesis import HealthCheck, settings
-from hypothesis.stateful import run_state_machine_as_test
 
 from rqfast.sql import Statements
 
 from .driver import drive
 from .machine import MixedMachine, QueueMachine, TwoQueuesMachine
+from .shrinking import run_machine
 
 # Requests of all tests in this file together. A nightly run sets 1,000,000.
 STEPS = int(os.environ.get("RQFAST_MODEL_STEPS", "3000"))
@@ -64,18 +63,12 @@ def run(machine: type[QueueMachine], requests: int, seen: dict[str, int] = SEEN)
     """
     machine.counts.clear()
     while machine.counts["requests"] < requests:
-        run_state_machine_as_test(
+        run_machine(
             machine,
-            settings=settings(
-                max_examples=min(ROUND, 2 + requests // REQUESTS_EACH),
-                stateful_step_count=STEPS_EACH,
-                # A short run repeats the same histories, so a failure means a change. A longer run tries new ones.
-                derandomize=STEPS <= 20_000,
-                database=None,
-                print_blob=True,
-                deadline=None,
-                suppress_health_check=list(HealthCheck),
-            ),
+            max_examples=min(ROUND, 2 + requests // REQUESTS_EACH),
+            stateful_step_count=STEPS_EACH,
+            # A short run repeats the same histories, so a failure means a change. A longer run tries new ones.
+            derandomize=STEPS <= 20_000,
         )
     for what, least in seen.items() if requests >= 1000 else ():
         assert machine.counts[what] >= least * requests // 1000, f"{what}: {machine.counts[what]} in {requests}"
@@ -109,6 +102,7 @@ def test_the_default_queue_with_old_workers_on_it_does_what_the_oracle_says() ->
     run(MixedMachine, MACHINE, SEEN_MIXED)
 
 
+@pytest.mark.nightly("a normal run has shorter histories with old workers")
 def test_longer_histories_with_old_workers_from_fixed_seeds() -> None:
     histories(None, SEEN_BESIDE, plain=0.5)
 

@@ -17,8 +17,7 @@ from dataclasses import dataclass
 
 import orjson
 import pytest
-from hypothesis import HealthCheck, Phase, seed, settings
-from hypothesis.stateful import run_state_machine_as_test
+from hypothesis import seed
 
 from rqfast._core import EXTEND
 from rqfast.sql import Statements
@@ -26,6 +25,7 @@ from rqfast.sql import Statements
 from .driver import drive
 from .machine import QueueMachine
 from .plans import ANSWERED, EXTRAS, GROUPS, OPERATIONS, REPLY_LOST, SETTLEMENTS, Op, Pub, Take
+from .shrinking import run_machine
 from .stores import Store
 from .world import World
 
@@ -151,11 +151,8 @@ LIVE = (
     ' AND NOT EXISTS(SELECT 1 FROM "messages" l INDEXED BY "rqfast_m_lock" WHERE l.group_id=g.group_id '
     f"AND l.locked_by IS NOT NULL AND l.lock_expiry>={T})"
 )
-SAME_LEASE = "m.seq=j.value->>0 AND m.locked_by=j.value->>1 AND m.group_id=j.value->>2"
-TWO_LISTS = (
-    "m.seq=j.value->>0 AND m.seq IN (SELECT value->>0 FROM json_each(?1)) "
-    "AND m.locked_by IN (SELECT value->>1 FROM json_each(?1))"
-)
+SAME_LEASE = "m.locked_by=a.key AND m.group_id=j.value"
+TWO_LISTS = "m.locked_by IN (SELECT t.key FROM json_each(?3) t)"
 GOING = '(SELECT 1-paused FROM "rqfast_state")'
 ANY = f'IN (SELECT id FROM (SELECT turn, r, id FROM "rqfast_any" ORDER BY turn, r LIMIT ?1*{GOING}))'
 READY = re.compile(r"CASE WHEN paused THEN 9e15 ELSE (coalesce\(.*?LIMIT 1\),8e15\)) END")
@@ -270,7 +267,12 @@ NEW: dict[str, list[Edit]] = {
     "a new group goes after the group served last": [Edit("clock_step", "fresh=turn-1", "fresh=turn+1")],
     "time can run backwards": [Edit("clock_step", "max(t+?3,?1)", "max(?3,?1)")],
     "time stands still when a message is deferred": [Edit("clock_step", "t+?3", "t+?3*0")],
-    "plain messages have no due time": [Edit("publish_plain", f"value->>1, {T}, {T}", f"value->>1, 0, {T}")],
+    "plain messages have no due time": [Edit("publish_plain", f"value, {T}, {T}", f"value, 0, {T}")],
+    "plain messages get their seqs by group": [Edit("publish_plain", "json_each(?1)", "json_each(?1) ORDER BY key")],
+    "the verdict on acks names no position": [Edit("ack_verdict", "SELECT j.key+0", "SELECT ''||j.key")],
+    "a claim mixes up its packed fields": [
+        Edit("claim_heads", 'rank,headers,"key",attempts', 'attempts,headers,"key",rank')
+    ],
     "delays are ignored": [Edit("publish_full", f"{T}+(value->>3)", T)],
     "seqs go on from 1 when the queue is empty": [
         Edit(
@@ -419,10 +421,9 @@ TIMERS: dict[str, list[Edit]] = {
     "a run is due when it is published": [Edit("timer_publish", "r.value->>1", T)],
     "a run leaves the schedule as it was": [Edit("timer_step", "next_at=ifnull(n,next_at)", "next_at=next_at")],
     "a group of a run has no row": [Edit("timer_new_groups", "WHERE 1", "WHERE 0")],
-    "a new declaration skips a run that is due": [
-        Edit("schedule", f"iif(next_at<={T},next_at,excluded.next_at)", "excluded.next_at")
-    ],
-    "the same declaration starts again": [Edit("schedule", re.compile(r" WHERE \(group_id.*"), "")],
+    "a new declaration skips a run that is due": [Edit("schedule", f"next_at<={T} OR ", "")],
+    "the same declaration starts again": [Edit("schedule", re.compile(r" OR ?\(rule.*?,next_at,"), ",next_at,")],
+    "missed runs pile up": [Edit("timer_missed", "w.attempts=0", "w.attempts<0")],
     "the next timer is never a schedule": [Edit("timer_next", "WHERE paused=0", "WHERE 0")],
     "the next timer is never an expiry": [
         Edit("timer_next", "expires IS NOT NULL", "expires IS NOT NULL AND expires<0")
@@ -438,7 +439,7 @@ TIMERS: dict[str, list[Edit]] = {
 # Mistakes in runs.
 ENDED = re.compile(r"g\.turn=j\.value->>\d")
 RUNS: dict[str, list[Edit]] = {
-    "a run takes what is not due": [Edit("run_claim", f" WHERE {T} BETWEEN latest AND e", "")],
+    "a run takes what is not due": [Edit("run_claim", f"{T} BETWEEN latest AND e", "1")],
     "a run goes on behind what is not due": [Edit("run_claim", re.compile(r"max\(due\) OVER \(.*?\)"), "due")],
     "a run takes one message more": [Edit("run_claim", "LIMIT ?3", "LIMIT ?3+1")],
     "a run ignores the rank": [Edit("run_claim", "rank,due,seq LIMIT", "due,seq LIMIT")],
@@ -447,7 +448,7 @@ RUNS: dict[str, list[Edit]] = {
     "a run takes a group that was served before": [
         Edit("stamped", re.compile(r" AND g\.turn=.*"), ""),
     ],
-    "a run lasts for ever": [Edit("run_claim", f"lock_expiry={T}+?2", "lock_expiry=9e15")],
+    "a run lasts for ever": [Edit("run_claim", "turn,t+?2", "turn,9e15")],
     "a run does not say in what order it comes": [Edit("run_claim", '"rqfast_state"),due', '"rqfast_state"),0.0')],
     "acks of a run in any order": [Edit("run_ack_verdict", "2*(", "0*(")],
     "acks of a run, but for the one that is out of order": [
@@ -509,15 +510,15 @@ AMONG: dict[str, list[Edit]] = {
         Edit("claim_prefix", ', turn=(SELECT turn FROM "rqfast_state")', ""),
         Edit("claim_heads", ' AND turn=(SELECT turn FROM "rqfast_state")', ""),
     ],
-    "claims of some groups do not test live leases": [Edit("keyed", LIVE, "")],
-    "claims of some groups do not test the due time": [Edit("keyed", DUE, "")],
-    "claims of some groups do not test the pause": [Edit("keyed", " AND g.paused=0", "")],
-    "claims of some groups miss those whose time has come": [Edit("keyed", f"g.ready_at<={T}", "g.ready_at<-1")],
+    "claims of some groups do not test live leases": [Edit("named", LIVE, "")],
+    "claims of some groups do not test the due time": [Edit("named", DUE, "")],
+    "claims of some groups do not test the pause": [Edit("named", " AND g.paused=0", "")],
+    "claims of some groups miss those whose time has come": [Edit("named", f"g.ready_at<={T}", "g.ready_at<-1")],
     "a look at a list sees others": [Edit("look_list", "IN (SELECT value FROM json_each(?3))", "<>?3")],
     "a look at a list finds work in a paused queue": [Edit("look_list", GOING, "1")],
     "a look at a list says too late when to look again": [Edit("look_list", "SELECT min(", "SELECT max(")],
     "a look at a prefix sees what comes after": [Edit("look_prefix", "AND g.group_id<?3->>1", "")],
-    "a look at a prefix sees what is held back": [Edit("look_prefix", "l.lock_expiry>=n.x", "l.lock_expiry>=9e15")],
+    "a look at a prefix sees what is held back": [Edit("look_prefix", "l.lock_expiry>=", "l.lock_expiry>=9e15+")],
 }
 # Mistakes in transactions of acks, messages and user statements, and in the errors of dead letters.
 BOUND: dict[str, list[Edit]] = {
@@ -543,24 +544,25 @@ BOUND: dict[str, list[Edit]] = {
     "a dead letter forgets the reason": [Edit("dead_insert", "j.value->4->>0", "''")],
 }
 # Mistakes in keys, expiry and retries that do not count.
-FIRST = 'min("key")OVER(PARTITION BY value->>7)'
 NOT_RUNNING = re.compile(r" AND NOT \([^()]*(\([^()]*\)[^()]*)*\)")
 KEYED: dict[str, list[Edit]] = {
-    "a message is published although one with its key waits": [Edit("publish_waiting", "w>0", "w>9")],
-    "a running message waits": [Edit("publish_waiting", "lock_expiry<t", "1")],
-    "a message that has expired waits": [Edit("publish_waiting", "attempts OR expires>t", "1")],
-    "a message that was claimed and has expired does not wait": [Edit("publish_waiting", "attempts OR ", "")],
+    "a message is published although one with its key waits": [Edit("offered_do", "waiting>0", "waiting>9")],
+    "a running message waits": [Edit("offered_do", ",lock_expiry<NEW.published_at", ",1")],
+    "a message that has expired waits": [Edit("offered_do", "attempts OR expires>NEW.published_at", "1")],
+    "a message that was claimed and has expired does not wait": [Edit("offered_do", "attempts OR ", "")],
     "a claimed message expires if its attempt does not count": [Edit("settle_apply", "iif(n,NULL,expires)", "expires")],
-    "the first of several messages waits": [Edit("publish_waiting", "max(seq)", "min(seq)")],
-    "two messages of a request do not see each other": [Edit("publish_waiting", FIRST, '"key"')],
+    "the first of several messages waits": [Edit("offered_do", "rank DESC,due DESC,seq DESC", "seq")],
+    "two messages of a request do not see each other": [Edit("publish_waiting", "ORDER BY key", "ORDER BY key DESC")],
     "a message waits that a known dedup id has suppressed": [
         Edit("publish_waiting", "value->>5 IS NULL OR", "1 OR value->>5 IS NULL OR"),
     ],
-    "skip replaces the event": [Edit("publish_replace", "j.value->>8>1", "j.value->>8>0")],
-    "replace skips": [Edit("publish_replace", "j.value->>8>1", "j.value->>8>2")],
-    "a replaced event keeps its headers": [Edit("publish_replace", "headers=excluded.headers", "headers=headers")],
-    "a replaced event expires with the old one": [Edit("publish_replace", ", expires=excluded.expires", "")],
-    "a former holder can finish what waits again": [Edit("publish_fence", "locked_by=NULL", "locked_by=locked_by")],
+    "skip replaces the event": [Edit("offered_do", "waiting=2", "waiting>0")],
+    "replace skips": [Edit("offered_do", "waiting=2", "waiting>2")],
+    "a replaced event keeps its headers": [Edit("offered_do", "NEW.headers,headers", "headers,headers")],
+    "a replaced event keeps its attempts": [Edit("offered_do", "0,attempts", "attempts,attempts")],
+    "a replaced event expires with the old one": [Edit("offered_do", "0,expires", "expires,expires")],
+    "a skip shortens the time": [Edit("offered_do", "0,expires", "0,0")],
+    "a former holder can finish what waits again": [Edit("offered_do", "locked_by=NULL", "locked_by=locked_by")],
     "a message expires before it is due": [Edit("publish_expires", "due+", "published_at+")],
     "the timer runs too late": [Edit("publish_timer", "next_timer>e", "next_timer<e")],
     "a retry that does not count costs an attempt": [Edit("settle_apply", " OR n IS NOT NULL", "")],
@@ -717,22 +719,9 @@ def test_the_machine_finds_a_mutant_and_tells_it_in_a_few_steps(name: str) -> No
         statements = mutant(name)
 
     with pytest.raises(AssertionError) as found:
-        run_state_machine_as_test(
-            Mutant,
-            settings=settings(
-                max_examples=1000,
-                stateful_step_count=50,
-                database=None,
-                deadline=None,
-                print_blob=False,
-                phases=[Phase.generate, Phase.shrink],
-                report_multiple_bugs=False,
-                suppress_health_check=list(HealthCheck),
-            ),
-        )
+        run_machine(Mutant, max_examples=1000, stateful_step_count=50)
     told = found.value.__notes__
-    # Polls change nothing, but the shrinker does not always remove them.
-    steps = [line for line in told if line.startswith("state.") and not line.startswith(("state.agrees", "state.look"))]
+    steps = [line for line in told if line.startswith("state.")]
     assert 2 <= len(steps) <= 10, "\n".join(told)
     assert any(line.startswith("#   t=") for line in told), "\n".join(told)
 

@@ -18,6 +18,7 @@ from tests.selection import size
 from .driver import drive_on
 from .plans import EXTRAS, FATES, GROUPS, OPERATIONS, SETTLEMENTS, VISIBILITIES
 from .stores import FileStore, ServerStore
+from .test_stored import MIXED
 
 # Steps of each history.
 ON_A_FILE = size(100, 200)
@@ -76,6 +77,13 @@ def test_the_dev_server_does_what_the_oracle_says(dev_server_url: str) -> None:
     with closing(ServerStore(dev_server_url)) as store:
         counts = drive_on(store, Statements(None), None, 21, ON_A_SERVER, plain=0.4, **BUSY)
     has_seen(counts, *SEEN, *SEEN_BESIDE)
+
+
+@pytest.mark.cluster
+def test_rqlited_does_what_the_oracle_says_with_stored_procedures(node_url: str) -> None:
+    with closing(ServerStore(node_url)) as store:
+        counts = drive_on(store, Statements(None), None, 21, 2 * ON_A_SERVER, **BUSY | MIXED)
+    has_seen(counts, "stored_publish", "stored_ack", "stored_claim_any", "reply lost", "no outcome")
 
 
 @pytest.mark.cluster

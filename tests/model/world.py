@@ -34,6 +34,7 @@ from rqfast._core import (
     Transaction,
     make_publish,
     merge,
+    shortest_program,
 )
 from rqfast.dispatch.timers import DueTimers
 from rqfast.schedules import CATCH_UP, Rule, run_now
@@ -53,6 +54,14 @@ SPENT = 4
 LATER = 12.0
 
 
+def _results(one):
+    """Return all that a reply says, except for the time and the hint."""
+    # A claim may round the expiry of a message.
+    claimed = [[[*row[:-1], row[-1] and round(row[-1], 7)] for row in sorted(rows)] for rows in one.claimed]
+    answer = one.answer and one.answer[:-1]
+    return one.base, one.lost_acks, one.lost_others, one.known_seqs, claimed, answer
+
+
 class Flight:
     """A batch in flight."""
 
@@ -62,6 +71,8 @@ class Flight:
         self.batch = batch
         self.now = now
         self.program: Program | SingleProgram | None = None
+        # True to use the stored procedures for rqlite, if the batch has them.
+        self.is_stored = False
 
     def make_single(self, texts: StatementTexts) -> None:
         """Use the short statements for a process that writes the file itself, if the batch has them."""
@@ -86,7 +97,7 @@ class Flight:
             self.program = self.batch.single(texts, self.lane.name, self.lane.number, one.name)
         if self.program is None:
             request = self.batch.request(texts, self.lane.name, self.lane.number, one.window, one.name)
-            self.program = merge(texts, [request])
+            self.program = shortest_program(texts, request, self.now) if self.is_stored else merge(texts, [request])
         return self.program.statements(self.now + later)
 
     def over(self) -> None:
@@ -110,7 +121,7 @@ class World(Judge):
         tell: Callable[[str], None] = lambda text: None,
     ) -> None:
         super().__init__(store, statements, tell)
-        self.texts = StatementTexts(statements.queue, False, statements.operate)
+        self.texts = StatementTexts(statements.queue, False, statements.operate, statements.operations)
         self.now = 1000.0
         self.spent: list[Lease[Any]] = []
         self.clients = {"A": Client("A", 1, 6, 40.0), "B": Client("B", 2, 100, 15.0)}
@@ -134,6 +145,7 @@ class World(Judge):
         fate: str = ANSWERED,
         tidy: int | None = None,
         single: bool = False,
+        stored: bool = False,
     ) -> None:
         """Add operations to one client, whose clock is `behind`, and send the resulting batches.
 
@@ -148,6 +160,7 @@ class World(Judge):
             for flight in self._take(one, self.now - behind, tidy):
                 if single and fate in (ANSWERED, CRASHED):
                     flight.make_single(self.texts)
+                flight.is_stored = stored
                 self._send(flight, fate)
             tidy = None
         assert not one.batcher.waiting(), "calls wait for ever"
@@ -221,6 +234,9 @@ class World(Judge):
             flight.unnumber()
             self._refused_whole(flight)
             return
+        if isinstance(flight.program, Program):
+            self.counts.update(name for name in flight.program.names if name.startswith("stored_"))
+            slots = flight.program.general_slots(slots, list(self.store.results))
         self._answered(flight, slots, fate)
 
     def _refused_whole(self, flight: Flight) -> None:
@@ -260,11 +276,12 @@ class World(Judge):
         slots: list[list[Row]] = [[] for _ in program.names]
         for slot, read in program.reread_statements():
             slots[slot] = self.store.read(*read)
-            end = slot == len(slots) - 1
-            told = [row[:-1] for row in first[slot]] if end else sorted(first[slot])
-            found = [row[:-1] for row in slots[slot]] if end else sorted(slots[slot])
-            assert found == told, "read again, the results are others"
-        assert program.replies(slots) is not None, "read again, the request was not applied"
+        again = program.replies(slots)
+        assert again is not None, "read again, the request was not applied"
+        [told] = program.replies(first)
+        # Only a reply with a hint has the exact time.
+        assert told.time == again[0].time or (told.hint is None and told.time < again[0].time)
+        assert _results(again[0]) == _results(told), "read again, the results are others"
         return slots
 
     def _give_up(self, flight: Flight, program: list[Row]) -> None:

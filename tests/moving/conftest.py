@@ -7,10 +7,9 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.contract.conftest import BEHIND_HUB, BOTH, ENGINES
+from tests.contract.conftest import BEHIND_HUB, BOTH, empty_database
 from tests.contract.views import Clock, Database, QueueUnderTest, stop_background_loop
 from tests.plain import Plain, open_plain
-from tests.selection import size
 
 
 class MixedQueue(QueueUnderTest):
@@ -33,8 +32,7 @@ class MixedQueue(QueueUnderTest):
 
 
 def mixed_queue(request: pytest.FixtureRequest, engine: str, colour: str) -> Iterator[MixedQueue]:
-    database = ENGINES[engine](request)
-    database.drop(None)
+    database = empty_database(request, engine)
     under_test = MixedQueue(engine, colour, database)
     yield under_test
     under_test.close()
@@ -49,8 +47,7 @@ def _background_loop() -> Iterator[None]:
 HTTP = [both for both in BOTH if not str(both.id).startswith(("embedded", "hub on file"))]
 
 
-# A sync client of a server contains an async one. So a normal run tests only sync ones here.
-@pytest.fixture(params=size(HTTP[::2], HTTP))
+@pytest.fixture(params=HTTP)
 def q(request: pytest.FixtureRequest) -> Iterator[MixedQueue]:
     """A backend that speaks HTTP."""
     yield from mixed_queue(request, *request.param)

@@ -8,6 +8,7 @@ import threading
 import pytest
 
 from bench.reference import Event
+from rqfast.database_url import parse_database_url
 from rqfast.sql.migrations import SCHEMA_VERSION
 from rqfast.verify.run import verify
 from tests.cli.command import call
@@ -45,7 +46,7 @@ def test_finish_drops_the_triggers_and_may_be_repeated(any_q: MixedQueue) -> Non
 def test_finish_in_the_tables_of_harel(any_q: MixedQueue) -> None:
     queue = ("--queue", "prefix:harel")
     view = any_q.open(prefix="harel")
-    assert asyncio.run(verify(any_q.url, any_q.url.startswith("http"), queue="prefix:harel")).findings == []
+    assert asyncio.run(verify(parse_database_url(any_q.url), queue="prefix:harel")).findings == []
     assert "old workers  allowed" in schema(any_q.url, "show", *queue)
     assert schema(any_q.url, "finish", *queue).startswith("Done")
     assert triggers(any_q) == 0
@@ -101,4 +102,4 @@ def test_a_queue_with_a_name_has_no_triggers(any_q: MixedQueue) -> None:
 def test_a_fresh_file_has_no_triggers(any_q: MixedQueue) -> None:
     """The legacy client needs a server. Only there do new tables have triggers."""
     any_q.open()
-    assert triggers(any_q) == (0 if any_q.engine == "embedded" else 9)
+    assert triggers(any_q) == (0 if any_q.engine in ("embedded", "hub on file") else 9)

@@ -15,7 +15,7 @@ from tests.contract.views import queue_name, run_async
 from tests.moving.conftest import MixedQueue
 from tests.plain import first_node
 
-pytest.importorskip("harel", reason="harel is not installed: pip install 'rqfast[harel]'")
+pytest.importorskip("harel", reason="harel is not installed: pip install '.[harel]'")
 
 from harel.engine.transport import RqliteTransport, SqliteTransport
 from harel.spec.states import Event

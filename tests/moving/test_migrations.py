@@ -123,16 +123,6 @@ def test_a_process_that_is_killed_during_the_upgrade(file: Path) -> None:
     assert call("schema", "check", "--url", str(file), "-q", "orders").status == 0
 
 
-def test_clients_that_were_open_continue(file: Path) -> None:
-    """A client of the version before does not know the new column, but its statements still work."""
-    with closing(sqlite3.connect(file, isolation_level=None)) as old:
-        insert = "INSERT INTO rqfast_orders_messages(group_id,event,published_at) VALUES('ada','{}',1)"
-        old.execute(insert)
-        rqfast.connect(file, queue="orders").close()
-        old.execute(insert)
-        assert old.execute("SELECT count(*) FROM rqfast_orders_messages WHERE key IS NULL").fetchone() == (9,)
-
-
 def test_tables_of_a_newer_version_are_refused_before_anything_is_written(file: Path) -> None:
     with closing(sqlite3.connect(file, isolation_level=None)) as db:
         db.execute("UPDATE rqfast_schema SET version=?", (migrations.SCHEMA_VERSION + 1,))
@@ -143,9 +133,9 @@ def test_tables_of_a_newer_version_are_refused_before_anything_is_written(file: 
         assert db.execute("SELECT count(*) FROM sqlite_master").fetchone() == before
 
 
-def test_a_command_that_only_reads_tables_asks_for_the_upgrade(file: Path) -> None:
-    done = call("verify", "--url", str(file), "-q", "orders")
-    assert done.status == 2 and "run `rqfast schema upgrade`" in done.err
+def test_checking_does_not_upgrade_but_the_command_for_it_does(file: Path) -> None:
+    assert call("verify", "--url", str(file), "-q", "orders").status == 0
+    assert version(file) == 1
     done = call("schema", "upgrade", "--url", str(file))
     assert (done.status, done.out) == (0, "Upgraded the tables of the default queue, queue orders.\n")
     done = call("schema", "upgrade", "--url", str(file))

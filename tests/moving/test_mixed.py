@@ -19,7 +19,8 @@ MESSAGES = size(160, 2000)
 GROUPS = size(20, 50)
 # Messages published before rqfast opens the queue.
 BEFORE = 40
-SECONDS = 100.0
+# The longest time without progress. It is shorter than a lease, so a lost claim fails the test.
+SECONDS = 25.0
 
 
 class Journal:
@@ -68,10 +69,14 @@ class Crew:
         self._threads.append(threading.Thread(target=guard, daemon=True))
         self._threads[-1].start()
 
-    def join(self) -> None:
-        end = time.monotonic() + SECONDS
+    def join(self, progress: Callable[[], int] = int) -> None:
         for thread in self._threads:
-            thread.join(max(0.0, end - time.monotonic()))
+            before = None
+            while thread.is_alive() and progress() != before:
+                before = progress()
+                thread.join(SECONDS)
+            if thread.is_alive():
+                break
         self.stop.set()
         assert self.errors == []
         assert not any(thread.is_alive() for thread in self._threads), "still at work"
@@ -110,7 +115,7 @@ def test_old_and_new_workers_and_publishers_on_one_database(q: MixedQueue) -> No
     for number in range(2):
         crew.start(lambda n=number: publish(views[n], 2 + n))  # type: ignore[misc]
         crew.start(lambda n=number: work(views[2 + n], f"new {n}", journal, crew))  # type: ignore[misc]
-    crew.join()
+    crew.join(lambda: journal.count)
     assert journal.clashes == []
     numbers = [event.number for done in journal.done.values() for _, event in done]
     assert sorted(numbers) == list(range(MESSAGES))

@@ -13,7 +13,7 @@ import pytest
 import rqfast
 from bench.reference import Event
 from tests.cluster import wait_until
-from tests.moving.conftest import HTTP, MixedQueue
+from tests.moving.conftest import MixedQueue
 from tests.plain import first_node
 from tests.script import WARNINGS_ARE_ERRORS
 from tests.selection import size
@@ -61,12 +61,11 @@ def start(path: Path, url: str, name: str) -> subprocess.Popen[str]:
     )
 
 
-@pytest.mark.parametrize("q", size(HTTP[:1], HTTP), indirect=True)
+@pytest.mark.normal_run("one node-sync", "dev server-sync")
 def test_the_program_on_rqfast(q: MixedQueue, tmp_path: Path) -> None:
     run(q, tmp_path, "new")
 
 
-@pytest.mark.parametrize("q", size(HTTP[1:2], HTTP), indirect=True)
 def test_the_old_and_the_new_program_together(q: MixedQueue, tmp_path: Path) -> None:
     run(q, tmp_path, "old", "new")
 

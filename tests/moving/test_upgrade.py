@@ -39,7 +39,11 @@ def registry(q: MixedQueue) -> list[Row]:
 
 
 def triggers(q: MixedQueue) -> int:
-    return int(q.sql("SELECT count(*) FROM sqlite_master WHERE type='trigger'")[0][0])
+    query = (
+        "SELECT count(*) FROM sqlite_master WHERE type='trigger' AND sql NOT LIKE '%INSTEAD OF%' "
+        "AND name NOT LIKE '%tracebacks_drop'"
+    )
+    return int(q.sql(query)[0][0])
 
 
 def test_ten_processes_upgrade_at_once_while_old_ones_go_on(any_q: MixedQueue) -> None:
@@ -86,9 +90,8 @@ def test_a_process_that_is_killed_in_the_midst_of_an_upgrade(tmp_path: Path, col
 
 
 @pytest.mark.parametrize("late", [False, True], ids=["delivered", "delivered after another's"])
+@pytest.mark.not_on("three nodes", reason="one proxy, one node")
 def test_a_client_that_is_killed_while_its_upgrade_is_on_the_way(q: MixedQueue, late: bool) -> None:
-    if q.engine == "three nodes":
-        pytest.skip("one proxy, one node")
     make_old(q)
     for n in range(10):
         old_publish(q, "g", Event(n).model_dump_json())
@@ -128,7 +131,10 @@ def test_a_server_that_is_killed_while_it_upgrades() -> None:
             finally:
                 join_all([process], SECONDS)
         assert cluster.query("SELECT count(*) FROM messages") == [(MANY + 5 - 1,)]
-        assert cluster.query("SELECT count(*) FROM sqlite_master WHERE type='trigger'") == [(9,)]
+        assert cluster.query(
+            "SELECT count(*) FROM sqlite_master WHERE type='trigger' AND sql NOT LIKE '%INSTEAD OF%' "
+            "AND name NOT LIKE '%tracebacks_drop'"
+        ) == [(9,)]
 
 
 def check(q: MixedQueue, view: View) -> None:

@@ -14,7 +14,7 @@ from rqfast.testing import TestWorker
 from tests.subscriptions.place import Place, run, serving, until
 
 pytest.importorskip("opentelemetry.sdk", reason="opentelemetry-sdk is not installed: pip install opentelemetry-sdk")
-from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics import Meter, MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -304,6 +304,10 @@ def test_metrics() -> None:
             for point in found[name]
         }
 
+    if "explicit_bucket_boundaries_advisory" in Meter.create_histogram.__code__.co_varnames:  # since 1.30
+        for name in ("messaging.process.duration", "messaging.client.operation.duration"):
+            bounds = found[name][0].explicit_bounds
+            assert (bounds[0], bounds[-1], len(bounds)) == (0.005, 10, 14)
     group = "messaging.consumer.group.name"
     assert counts("messaging.client.consumed.messages", group) == {"sync": 3}
     assert counts("messaging.client.sent.messages", "messaging.operation.name") == {"publish": 2}

@@ -21,7 +21,7 @@ from rqfast.testing import TestWorker
 from tests.subscriptions.place import SECONDS, Place, run, serving, until
 
 client = pytest.importorskip(
-    "prometheus_client", reason="prometheus-client is not installed: pip install 'rqfast[prometheus]'"
+    "prometheus_client", reason="prometheus-client is not installed: pip install '.[prometheus]'"
 )
 from rqfast.observe.prometheus import Metrics, QueueCollector  # noqa: E402 - it may be missing
 

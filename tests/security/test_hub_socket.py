@@ -201,6 +201,27 @@ def test_no_statement_changes_the_connection_of_the_hub(tmp_path: Path, sql: str
         assert client.ask(request("lane", 1, after_claims=[["name", [sql]]])) is None
 
 
+@pytest.mark.parametrize("way", ["from another queue", "large", "redrive"])
+def test_changes_that_the_hub_does_not_see_wake_its_clients(tmp_path: Path, way: str) -> None:
+    url = str(tmp_path / "queue.db")
+    with rqfast.connect(url, hub=False) as direct:
+        direct.publish("g", 1)
+        direct.dead_letter(direct.claim(), "failed")
+    queue = "shop" if way == "from another queue" else None
+    with HubInThread(url) as hub, rqfast.connect(url, queue=queue, hub=hub.address) as other, RawClient(hub) as client:
+        assert client.ask(hello(url)) == {"welcome": True}
+        # The refusal of an unknown lane shows that the hub has read both messages.
+        assert client.ask({"waits": True}, request("unknown", 5))[0] == "unknown"
+        if way == "large":
+            other.publish("g", "x" * 100_000)
+        elif way == "redrive":
+            other.redrive("g")
+        else:
+            other.publish("g", 1)
+            other.ack(other.claim(), publish=[rqfast.Message("g", 1, queue="")])
+        assert client.receive() == {"wake": True}
+
+
 def test_a_lane_belongs_to_its_first_client(tmp_path: Path) -> None:
     url = str(tmp_path / "queue.db")
     rqfast.connect(url, hub=False).close()

@@ -79,9 +79,10 @@ def raised(step: Callable[[], object]) -> BaseException:
 # -- errors and tracebacks -------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("given", ["url", "auth", "RQFAST_URL"])
 @pytest.mark.parametrize(
-    "kind", ["connect", "connect_async", "RqliteTransport", "AsyncRqliteTransport", "from_url", "Worker"]
+    ("kind", "given"),
+    [(kind, given) for kind in ("connect", "connect_async", "Worker") for given in ("url", "auth", "RQFAST_URL")]
+    + [(kind, given) for kind in ("RqliteTransport", "AsyncRqliteTransport", "from_url") for given in ("url", "auth")],
 )
 @pytest.mark.parametrize("fault", ["refused", "away"])
 def test_a_traceback_with_local_variables_shows_no_password(
@@ -91,8 +92,6 @@ def test_a_traceback_with_local_variables_shows_no_password(
     with Stranger(refuses) as node:
         plain = node.url if fault == "refused" else "http://127.0.0.1:1"
         with_password = plain.replace("//", f"//{USER}")
-        if given == "RQFAST_URL" and not kind.startswith(("connect", "Worker")):
-            pytest.skip("it takes a URL")
         monkeypatch.setenv("RQFAST_URL", with_password)
         args = {"url": (with_password,), "auth": (plain,), "RQFAST_URL": ()}[given]
         options: dict[str, Any] = {"auth": ("user", PASSWORD)} if given == "auth" else {}

@@ -16,8 +16,7 @@ import pytest
 
 import rqfast
 from rqfast.inbox.columns import Column, Group, Header, Id, LockedUntil, Payload
-from rqfast.inbox.inspect import TableInfo
-from rqfast.inbox.statements import RETRY_LATER, InboxStatements, Indexes, insert, required_indexes
+from rqfast.inbox.statements import RETRY_LATER, InboxStatements, Indexes, TableInfo, insert, required_indexes
 from rqfast.inbox.table import Address, Inbox
 from rqfast.sql import Statements, migrations
 from rqfast.sql.names import quote
@@ -33,10 +32,15 @@ SQL = re.compile(
 
 # All places that compose SQL, with everything they insert. Other tests check the output of inbox/statements.py.
 COMPOSED: dict[str, set[str]] = {
-    "backends/sqlite/database.py": {"self._synchronous"},  # one of a fixed list
+    "sql/migrations.py": {"quote(table)"},  # the quoted name of an existing table
+    "sql/task_results.py": {"quote(messages)"},
+    "devserver/clock.py": {"name", "','.join('?' * len(given))"},  # one of its own functions
+    "devserver/database.py": {"synchronous"},  # OFF or NORMAL
+    "backends/sqlite/database.py": {"synchronous"},  # one of a fixed list
     "sql/user_statements.py": {"name"},  # the text of an error
     "testing/clock.py": {"quote(column)", "quote(inbox.table)"},
-    "backends/schema_admin.py": {"quote(names[name])"},
+    "backends/sqlite/backup.py": {"_page_size(db)"},  # an integer
+    "sql/definitions.py": {"statements.opening['object_missing']", "needed"},  # our own SQL with quoted names
 }
 BY_WHAT_IT_MAKES = "inbox/statements.py"
 
@@ -229,10 +233,11 @@ def test_a_name_of_a_header_is_data() -> None:
     assert "x' --" not in own.outcome + own.take + own.upward.pick
 
 
-@pytest.mark.parametrize("name", [*filter(None, HOSTILE), "select", 'a""b', '"', '""'], ids=ascii)
+# The text of a statement cannot contain NUL.
+@pytest.mark.parametrize(
+    "name", [*(name for name in HOSTILE if name and "\0" not in name), "select", 'a""b', '"', '""'], ids=ascii
+)
 def test_a_quoted_name_is_one_name(name: str) -> None:
-    if "\0" in name:
-        pytest.skip("no text of SQL holds one")
     with sqlite3.connect(":memory:") as db:
         db.execute(f"CREATE TABLE {quote(name)}({quote(name)})")
         db.execute(f"INSERT INTO {quote(name)}({quote(name)}) VALUES(1)")

@@ -152,6 +152,19 @@ class RemoveLimit(FaultyTransport):
         return self._transport.claim_many(*arguments, **options)
 
 
+class Starve(FaultyTransport):
+    """Hides the group g0 until it has claimed 400 messages, or found nothing as often."""
+
+    def claim_many(self, *arguments: Any, **options: Any) -> Any:
+        if self._count == 0:
+            self._transport.pause("g0")
+        leases = self._transport.claim_many(*arguments, **options | {"wait": 0.005})
+        self._count += len(leases) or 1
+        if self._count >= 400:
+            self._transport.resume("g0")
+        return leases
+
+
 class Stray(FaultyTransport):
     """Publishes another message to a paused group, and does not record it."""
 
@@ -177,6 +190,7 @@ FAULTY_CLIENTS: dict[str, Callable[[Any], Any]] = {
     "leave-behind": LeaveBehind,
     "bury-done": BuryDone,
     "remove-limit": RemoveLimit,
+    "starve": Starve,
     "stray": Stray,
 }
 

@@ -6,7 +6,6 @@ import re
 
 import pytest
 
-from tests.cluster import find_rqlited
 from tests.selection import size
 from tests.soak.program import Settings, run
 
@@ -33,8 +32,8 @@ def test_three_nodes() -> None:
     assert re.search(r"^Passed after ", said, re.MULTILINE) and "rqfast verify, exit status 0" in said
 
 
-@pytest.mark.skipif(find_rqlited() is not None, reason="test_three_nodes does this with rqlited")
 @pytest.mark.timeout(600)
+@pytest.mark.nightly("the development server only stands in for rqlited")
 def test_the_dev_server() -> None:
     status, said = soak(0, 0.6, 4.0, needs=NEEDS)
     assert status == 0, said
@@ -45,6 +44,7 @@ def test_the_dev_server() -> None:
     ("broken", "rules"), [("drop-publish", "lost"), ("share-lease", "two"), ("ack-twice", "twice fenced")]
 )
 @pytest.mark.timeout(300)
+@pytest.mark.normal_run("drop-publish-lost")
 def test_it_fails_when_the_client_is_broken(broken: str, rules: str) -> None:
     status, said = soak(0, 0.25, 2.0, broken=broken)
     assert status == 1, said

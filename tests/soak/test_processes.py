@@ -12,8 +12,9 @@ import pytest
 import rqfast
 from rqfast.errors import OutcomeUnknown, Unavailable
 from rqfast.soak.clients import Job
+from rqfast.soak.errors import SoakError
 from rqfast.soak.journal import DONE, REFUSED, UNKNOWN, Journal, RunFolder
-from rqfast.soak.plan import Plan, SoakError
+from rqfast.soak.plan import Plan
 from rqfast.soak.processes import Kill, ProcessGroup
 from rqfast.soak.recorder import Recorder
 from rqfast.soak.run import record_final_state, run

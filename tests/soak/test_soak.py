@@ -19,17 +19,14 @@ from rqfast.soak.run import run
 from tests.cli.command import call
 from tests.cluster import Cluster
 from tests.devserver import DevServer
-from tests.selection import size
 from tests.soak.faulty_clients import FAULTY_CLIENTS, VARIABLE
 
 SECONDS = 100.0
 SHORT = (
-    "--minutes", size("0.05", "0.07"), "--visibility", "1.5", "--kill-every", "1", "--groups", "12", "--workers",
-    size("2", "3"), "--publishers", "2", "--backlog", "300", "--drain", "8", "--need-messages", "100",
+    "--minutes", "0.07", "--visibility", "1.5", "--kill-every", "1", "--groups", "12", "--workers",
+    "3", "--publishers", "2", "--backlog", "300", "--drain", "8", "--need-messages", "100",
     "--need-taken-over", "1",
 )  # fmt: skip
-# Enough for the one faulty client that a normal run tests. It breaks its rule with the first message.
-SHORTER = size(("--kill-every", "0", "--drain", "3"), ())
 
 
 def soak(folder: Path, url: str, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -53,6 +50,9 @@ def check_passed(done: subprocess.CompletedProcess[str], folder: Path) -> str:
     assert (done.returncode, done.stderr) == (0, ""), done.stdout
     assert re.search(r"^Passed after ", done.stdout, re.MULTILINE)
     assert list((folder / "tmp").iterdir()) == []
+    data = json.loads((folder / "report" / "soak.json").read_bytes())
+    assert data["short"] == data["missing"] and data["shown"]["done"] == data["coverage"]["done"] > 0
+    assert [pause["call"] for pause in data["pauses"]] == [stall["name"] for stall in data["stalls"]]
     return (folder / "report" / "soak.html").read_text(encoding="utf-8")
 
 
@@ -78,6 +78,7 @@ def test_a_short_one_passes_on_a_file(tmp_path: Path) -> None:
     assert "kill leader &lt;2&gt;" in page
 
 
+@pytest.mark.nightly("the development server only stands in for rqlited")
 def test_a_short_one_passes_on_the_dev_server(tmp_path: Path, dev_server: DevServer) -> None:
     check_passed(soak(tmp_path, dev_server.url, "--report", "report"), tmp_path)
 
@@ -104,13 +105,25 @@ def test_a_short_one_passes_on_one_node(tmp_path: Path, one_node: Cluster) -> No
         ("publish-refused", "refused"),
         ("change-event", "changed"),
         ("remove-limit", "limit"),
+        ("starve", "progress"),
         ("stray", "stats"),
     ],
+)
+@pytest.mark.normal_run(
+    "drop-publish-lost",
+    "publish-twice-twice",
+    "share-lease-two",
+    "ack-twice-twice fenced",
+    "jump-queue-order",
+    "stray-stats",
+    "starve-progress",
 )
 def test_it_fails_when_the_client_is_broken(tmp_path: Path, broken: str, rules: str) -> None:
     # The limit is for groups whose names begin with g7, so it needs many groups.
     groups = ("--groups", "80") if broken == "remove-limit" else ()
-    done = soak(tmp_path, "q.db", *SHORTER, *groups, **{VARIABLE: broken})
+    # Another worker could end the starvation early.
+    alone = ("--workers", "1", "--subscribers", "0", "--kill-every", "0", "--backlog", "600") * (broken == "starve")
+    done = soak(tmp_path, "q.db", *groups, *alone, **{VARIABLE: broken})
     assert done.returncode == 1, done.stdout
     assert "Failed after " in done.stdout
     for rule in rules.split():

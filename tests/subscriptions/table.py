@@ -9,8 +9,8 @@ from typing import Any, TypeVar
 
 from rqfast import connect_async
 from rqfast.inbox.columns import Column
+from rqfast.inbox.row import Row
 from rqfast.inbox.table import Address, Inbox
-from rqfast.worker.inbox_row import Row
 from rqfast.worker.inbox_source import InboxSource
 from tests.contract.views import Database, queue_name
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -10,7 +11,8 @@ from typing import Any
 import pytest
 
 import rqfast
-from rqfast.testing import TestWorker
+from rqfast.testing import Clock, TestWorker
+from rqfast.worker.lifespan import serving
 
 
 def test_a_handler_without_parameters_is_called_every_hour() -> None:
@@ -85,3 +87,96 @@ def test_wrong_declarations_are_refused() -> None:
     declare(lambda: None)
     with pytest.raises(rqfast.ConfigError, match="already a subscription"):
         declare(lambda: None)
+
+
+@pytest.mark.parametrize("options", [{}, {"prefix": "jobs"}, {"run": 5}, {"batch": 5}, {"visibility": 2}], ids=str)
+def test_each_run_reaches_its_own_job(options) -> None:
+    worker = rqfast.Worker()
+    others, runs = [], []
+
+    def take_many(events: list[str]):
+        others.extend(events)
+
+    worker.subscriber(**options)(take_many if "batch" in options else lambda event: others.append(event))
+
+    for name in ("a", "b"):
+
+        def declare(name=name):
+            @worker.every(timedelta(hours=1), name=name, group="jobs", event=name, max_attempts=1, dead_letter=True)
+            async def job(event, ctx: rqfast.Context):
+                runs.append((name, event, ctx.attempt))
+
+        declare()
+
+    with TestWorker(worker, timeout=60) as test:
+        test.transport.schedule("plain", timedelta(hours=1), "jobs without a handler", "plain")
+        test.advance(timedelta(hours=3))
+    assert runs == [("a", "a", 1), ("b", "b", 1)] * 3
+    assert others == ["plain"] * 3
+
+
+def service(path, clock, name, period, **options):
+    worker, runs = rqfast.Worker(path / "q.db", name=name, clock=clock, max_poll=0.02), []
+
+    @worker.every(period, **options)
+    async def cleanup(_, ctx: rqfast.Context):
+        runs.append(ctx.attempt)
+
+    return worker, runs
+
+
+async def until(condition):
+    async with asyncio.timeout(60):
+        while not condition():  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+
+
+def test_another_service_returns_the_runs_of_a_job(tmp_path, caplog) -> None:
+    async def scenario():
+        clock, strays = Clock(), []
+        shop, runs = service(tmp_path, clock, "shop", timedelta(hours=1))
+        other = rqfast.Worker(tmp_path / "q.db", clock=clock)
+        other.subscriber(name="all")(lambda event: strays.append(event))
+        async with serving(shop):
+            pass
+        clock.advance(3600)
+        async with serving(other):
+            await until(lambda: "all: claims the runs of the job 'cleanup' of worker 'shop'" in caplog.text)
+        clock.advance(1)
+        async with serving(shop):
+            await until(lambda: runs)
+        assert (runs, strays) == ([1], [])
+
+    asyncio.run(scenario())
+
+
+def test_both_services_log_that_their_jobs_have_one_name(tmp_path, caplog) -> None:
+    async def scenario():
+        shop, _ = service(tmp_path, Clock(), "shop", timedelta(hours=1))
+        billing, _ = service(tmp_path, Clock(), "billing", timedelta(hours=2))
+        async with serving(shop), serving(billing):
+            assert "was 'every 1:00:00' for group 'cleanup' of worker 'shop', and is now 'every 2:00" in caplog.text
+            await until(lambda: "its schedule was replaced by 'every 2:00:00'" in caplog.text)
+            await billing.transport.pause_schedule("cleanup")
+        async with serving(billing):
+            await until(lambda: "its schedule is paused" in caplog.text)
+
+    asyncio.run(scenario())
+
+
+def test_a_returning_worker_skips_the_run_that_others_published(tmp_path, caplog) -> None:
+    async def scenario():
+        clock = Clock()
+        shop, runs = service(tmp_path, clock, "shop", timedelta(days=1), catch_up="none")
+        async with serving(shop):
+            pass
+        async with rqfast.connect_async(tmp_path / "q.db", clock=clock) as queue:
+            clock.advance(86400)
+            await queue.claim(prefix="orders/")
+            assert len(await queue.peek("cleanup")) == 1
+            clock.advance(3600)
+            async with serving(shop):
+                assert await queue.groups() == []
+        assert not runs and "skips a run that is 3600 s late" in caplog.text
+
+    asyncio.run(scenario())

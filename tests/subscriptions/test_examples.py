@@ -123,10 +123,10 @@ def steps(name: str, database: Database, folder: Path) -> list[str]:
 
 
 def some_of(found: list[str], count: int) -> list[str]:
-    """Return all lines of the example, or every third one in a normal run, and others evenly spread."""
+    """Return all lines of the example, and others evenly spread."""
     own = [one for one in found if one.startswith("example:")]
     other = [one for one in found if not one.startswith("example:")]
-    return [*own[:: size(3, 1)], *other[:: max(1, len(other) // count)]]
+    return [*own, *other[:: max(1, len(other) // count)]]
 
 
 def kill_at_each(name: str, database: Database, folder: Path) -> Iterator[int]:

@@ -20,9 +20,10 @@ from rqfast import LeaseLost, Message, SchemaError, StatementError, connect, con
 from rqfast.call_future import wait_until_done
 from rqfast.cli.app import make_app
 from rqfast.inbox.columns import Attempt, Column, Group, Id, LockedUntil, Payload, ProcessedAt, RetryAt
+from rqfast.inbox.row import Row
+from rqfast.inbox.search import CLAIMS_PER_DIRECTION
+from rqfast.inbox.statements import optional_indexes
 from rqfast.inbox.table import Inbox
-from rqfast.worker.inbox_row import Row
-from rqfast.worker.inbox_search import CLAIMS_PER_DIRECTION
 from rqfast.worker.inbox_source import InboxSource
 from rqfast.worker.outcomes import Ack, Dead, Drop, Retry, RetryAfter
 from tests.contract.conftest import BEHIND_HUB, ENGINES, IN_PROCESS
@@ -879,3 +880,26 @@ def test_waiting_claims_are_cancelled_when_the_loop_ends(table: Table) -> None:
         warnings.simplefilter("ignore", ResourceWarning)  # The loop ended before the transport had closed its files.
         tasks.clear()
         gc.collect()
+
+
+@on_loop
+async def test_only_the_statistics_of_a_small_table_are_removed(table: Table) -> None:
+    table.make(DDL, None, CLAIM, LOCK)
+    for rows, are_kept in ((3, False), (300, True)):
+        insert = f"INSERT INTO {table.name}(target,payload) SELECT value,1 FROM json_each(?)"
+        table.database.execute(insert, (str(list(range(rows))),))
+        table.database.execute(f"ANALYZE {table.name}", ())
+        async with table.feed() as feed:
+            await take(feed)
+        assert bool(table.database.sql("SELECT 1 FROM sqlite_stat1 WHERE tbl=?", (table.name,))) == are_kept
+
+
+@on_loop
+async def test_claims_with_the_optional_indexes(table: Table) -> None:
+    parallel = table.box(fifo_group=None, group="target").prefix("b")
+    table.make(DDL, None, CLAIM, LOCK, *optional_indexes(parallel).values())
+    table.add("a0", "b0", retry_at=9e9)
+    table.add("a", "b", "a", "b")
+    for address, expected in ((parallel, ["b2", "b4"]), (table.box(), ["a1", "a3"])):
+        async with table.feed(address) as feed:
+            assert await drain(feed) == expected

@@ -48,8 +48,9 @@ def database() -> Iterator[sqlite3.Connection]:
     )
     for wanted in required_indexes(Address(inbox("fifo_group")), True).values():
         db.execute(wanted.create)
-    # From version 3.53 on, SQLite reads the whole table if the statistics show fewer than about 100 rows.
-    few = 1 if sqlite3.sqlite_version_info < (3, 53) else 100
+    # Newer versions of SQLite read the whole table if the statistics show fewer than about 100 rows.
+    # Workers remove such statistics (tests/scale/test_inbox.py).
+    few = 1 if sqlite3.sqlite_version_info < (3, 41) else 100
     db.executemany("INSERT INTO jobs(target,payload) VALUES('a','p')", [()] * few)
     db.execute("ANALYZE")
     db.execute(

@@ -237,7 +237,7 @@ def test_a_handler_that_cancels_itself_has_failed(place: Place) -> None:
 def test_a_slot_whose_task_was_cancelled_by_other_code_continues(
     place: Place, moment: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """For example, by a handler timeout that is late."""
+    """For example, by code that cleans up the tasks of a loop."""
 
     async def scenario() -> None:
         tasks: list[asyncio.Task[Any]] = []
@@ -249,11 +249,12 @@ def test_a_slot_whose_task_was_cancelled_by_other_code_continues(
 
         @worker.subscriber(group="crm", on_error=on_error)
         async def handle(number: int) -> None:
-            task = asyncio.current_task()
-            assert task is not None
+            [task] = [one for one in asyncio.all_tasks() if one.get_name() == "rqfast: handle"]
             tasks.append(task)
             if len(tasks) == 1 and moment == "settling":
-                asyncio.get_running_loop().call_soon(task.cancel)
+                own = asyncio.current_task()
+                assert own is not None
+                own.add_done_callback(lambda _: task.cancel())
             if len(tasks) == 1 and moment == "on_error":
                 raise ValueError("the first time")
 

@@ -11,8 +11,8 @@ import pytest
 from aiohttp import ClientSession, web
 
 from rqfast import RqfastError, Worker
+from rqfast.transport.user_sql import Database
 from rqfast.worker.lifespan import aiohttp_web, serving
-from rqfast.worker.user_sql import Database
 from tests.subscriptions.place import Place, run, until
 
 

@@ -33,6 +33,23 @@ def test_a_group_takes_a_free_place_if_nobody_serves_those_before_it(tmp_path: P
         assert [lease.group_id for lease in queue.claim_many(limit=9)] == ["slow/1"]
 
 
+def test_the_clock_of_a_test_may_stop_exactly_at_the_end_of_a_delay() -> None:
+    worker = rqfast.Worker()
+
+    @worker.subscriber(concurrency=1)
+    def handle(event: int, ctx: rqfast.Context) -> rqfast.Outcome | None:
+        if event == 1:
+            test.clock.advance(4)
+        return rqfast.Retry(4) if (event, ctx.attempt) == (0, 1) else None
+
+    with TestWorker(worker, timeout=30) as test:
+        test.transport.limit("", 1)
+        test.publish("a", 0)
+        test.transport.publish_many([("b", 1), ("b", 2)])
+        test.idle()
+        assert test.counts.acked == 3
+
+
 def test_the_clock_of_a_test_lets_groups_continue() -> None:
     worker = rqfast.Worker()
     handled: list[float] = []
@@ -46,7 +63,7 @@ def test_the_clock_of_a_test_lets_groups_continue() -> None:
         for n in range(5):
             test.publish(f"g{n}", n)
         assert len(handled) == 2
-        test.advance(61)
+        test.advance(60)
         assert len(handled) == 4
         test.advance(61)
         assert len(handled) == 5

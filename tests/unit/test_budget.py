@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from rqfast import connect_async
-from rqfast.backends.rqlite.http import RqliteClient
+from rqfast.backends.rqlite.post import Post
 from tests.contract.views import queue_name
 from tests.devserver import DevDatabase, DevServer
 
@@ -38,13 +38,13 @@ class Spent(NamedTuple):
 def requests(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Collect the paths of all requests that rqfast sends."""
     sent: list[str] = []
-    post = RqliteClient.post
+    create = Post.__init__
 
-    async def counted(self: RqliteClient, node: str, path: str, *others: Any) -> Any:
+    def counted(self: Post, node: str, path: str, *others: Any) -> None:
         sent.append(path)
-        return await post(self, node, path, *others)
+        create(self, node, path, *others)
 
-    monkeypatch.setattr(RqliteClient, "post", counted)
+    monkeypatch.setattr(Post, "__init__", counted)
     return sent
 
 

@@ -139,6 +139,7 @@ CLAIMED = {
     "lock_expiry": 1030.5,
     "priority": 3,
     "turn": 41,
+    "expires": None,
 }
 
 

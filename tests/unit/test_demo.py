@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 import rqfast
+from rqfast.soak.errors import SoakError
 from rqfast.soak.flights import FLIGHTS, MessageFile
 from rqfast.soak.journal import RunFolder
-from rqfast.soak.plan import Plan, SoakError
+from rqfast.soak.plan import Plan
 from rqfast.soak.processes import Kill
 from rqfast.soak.recorder import Item
 from rqfast.soak.run import Result, run

@@ -36,3 +36,15 @@ def test_a_line_of_the_log_moves_no_terminal() -> None:
 
 def test_long_text_is_shortened() -> None:
     assert len(describe_exception(ValueError("x" * 100_000))) == MAX_LENGTH
+
+
+def test_a_group_names_each_cause_once_in_its_first_line() -> None:
+    causes = [OSError("\ndown\nSee the manual"), ExceptionGroup("inner", [KeyError("a")]), KeyError("a")]
+    for order in (causes, causes[::-1]):
+        text = describe_exception(ExceptionGroup("sync", order))
+        assert text == "ExceptionGroup: KeyError: 'a'; OSError: down (sync)"
+
+
+def test_one_cause_cannot_hide_the_others() -> None:
+    group = ExceptionGroup("", [KeyError("x" * 9000), Rude(Panic()), ValueError()])
+    assert describe_exception(group).endswith("x; Rude: (str() failed with Panic); ValueError")

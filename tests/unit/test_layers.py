@@ -3,44 +3,79 @@
 import ast
 from pathlib import Path
 
+import pytest
+
 import rqfast
 
 SOURCE = Path(rqfast.__file__).parent
 # From top to bottom. Packages in the same layer do not import each other.
 LAYERS = [
-    {"adapters"},
+    {"__init__"},
+    {"adapters", "connect", "model"},
     {"cli"},
-    {"soak", "testing", "web"},
+    {"soak", "testing", "web", "devserver"},
     {"observe"},
     {"worker"},
     {"transport"},
     {"inbox", "verify", "hub"},
     {"dispatch"},
     {"backends"},
-    {"options", "group_filter", "schedules", "hooks", "database_url"},
-    {"sql", "text", "redaction", "validation", "messages", "call_future"},
+    {"options", "group_filter", "schedules", "hooks", "database_url", "error_kinds"},
+    {"sql", "text", "units", "redaction", "validation", "messages", "call_future"},
     {"_core"},
     {"errors"},
+    {"old_forms"},
 ]
 DEPTH = {name: depth for depth, layer in enumerate(LAYERS) for name in layer}
 
 
-def imports(path: Path) -> set[str]:
-    """Return the packages of rqfast from which a module imports."""
-    package = ["rqfast", *path.relative_to(SOURCE).parent.parts]
-    found = set()
-    for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
-        if isinstance(node, ast.ImportFrom) and node.level:
-            base = package[: len(package) - node.level + 1]
-            names = [node.module] if node.module else [alias.name for alias in node.names]
-            found |= {".".join([*base, name]).split(".")[1] for name in names}
-    return found & DEPTH.keys()
+def package_of(module: Path) -> str:
+    return module.parts[0].removesuffix(".py")
+
+
+def imports(module: Path, text: str) -> set[str]:
+    """Return the packages of rqfast from which a module imports. Any other name comes from `__init__`."""
+    package = ["rqfast", *module.parent.parts]
+    names = []
+    for node in ast.walk(ast.parse(text)):
+        if isinstance(node, ast.Import):
+            names += [alias.name.split(".") for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            base = package[: len(package) - node.level + 1] if node.level else []
+            base += node.module.split(".") if node.module else []
+            names += [[*base, alias.name] for alias in node.names if alias.name != "__version__"]
+    return {rest[0] if rest and rest[0] in DEPTH else "__init__" for top, *rest in names if top == "rqfast"}
+
+
+def wrong_imports(module: Path, text: str) -> set[str]:
+    own = package_of(module)
+    assert own in DEPTH, f"add {own} to LAYERS, and to the table in docs/design.md"
+    return {name for name in imports(module, text) - {own} if DEPTH[name] <= DEPTH[own]}
 
 
 def test_each_package_imports_only_from_the_layers_below() -> None:
     wrong = []
     for path in SOURCE.rglob("*.py"):
-        own = path.relative_to(SOURCE).parts[0].removesuffix(".py")
-        others = imports(path) - {own} if own in DEPTH else ()
-        wrong += [f"{path.relative_to(SOURCE)} imports {name}" for name in others if DEPTH[name] <= DEPTH[own]]
+        module = path.relative_to(SOURCE)
+        wrong += [f"{module} imports {name}" for name in wrong_imports(module, path.read_text(encoding="utf-8"))]
     assert wrong == []
+
+
+@pytest.mark.parametrize(
+    ("module", "text", "wrong"),
+    [
+        ("errors.py", "from rqfast.cli import app", "cli"),
+        ("errors.py", "from rqfast import cli", "cli"),
+        ("errors.py", "import os, rqfast.cli.app as app", "cli"),
+        ("errors.py", "import rqfast", "__init__"),
+        ("errors.py", "def f():\n    from . import Worker", "__init__"),
+        ("hub/__init__.py", "from ..verify.run import verify", "verify"),
+    ],
+)
+def test_a_wrong_import_is_found(module: str, text: str, wrong: str) -> None:
+    assert wrong_imports(Path(module), text) == {wrong}
+
+
+def test_a_package_without_a_layer_is_found() -> None:
+    with pytest.raises(AssertionError, match="add unlisted to LAYERS"):
+        wrong_imports(Path("unlisted/module.py"), "")

@@ -33,7 +33,7 @@ from rqfast.errors import MalformedReply
 from rqfast.sql import Statements, migrations
 
 STATEMENTS = Statements(None)
-TEXTS = StatementTexts(STATEMENTS.queue, False, STATEMENTS.operate)
+TEXTS = StatementTexts(STATEMENTS.queue, False, STATEMENTS.operate, STATEMENTS.operations)
 CLIENTS = 5
 
 

@@ -19,6 +19,7 @@ MODULES = {
     "rqfast.adapters.django": "django",
     "rqfast.adapters.starlette": "starlette",
     "rqfast.adapters.taskiq": "taskiq",
+    "rqfast.devserver": None,
     "rqfast.errors": None,
     "rqfast.observe": None,
     "rqfast.observe.otel": "opentelemetry",

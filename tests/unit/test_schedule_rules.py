@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import sys
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
 
 import pytest
 
-from rqfast import ConfigError
+from rqfast import ConfigError, InvalidMessage
 from rqfast.dispatch.timers import DueTimers
 from rqfast.schedules import MAX_RUNS, Rule
 from rqfast.sql import Statements
@@ -54,6 +54,30 @@ def test_what_runs_each_half_hour_also_runs_in_the_repeated_hour() -> None:
     ]
 
 
+def test_a_field_for_seconds_changes_nothing_about_daylight_saving() -> None:
+    assert runs("0 30 2 * * *", "2026-03-28T03:00", 2) == ["03-29T03:00:00+02:00", "03-30T02:30:00+02:00"]
+    assert runs("10,40 30 2 * * *", "2026-10-25T02:00", 3) == [
+        "10-25T02:30:10+02:00", "10-25T02:30:40+02:00", "10-26T02:30:10+01:00",
+    ]  # fmt: skip
+    assert runs("*/30 * * * * *", "2026-10-25T02:59", 2) == ["10-25T02:59:30+02:00", "10-25T02:00:00+01:00"]
+
+
+def test_nicknames_of_cron() -> None:
+    first = {"@hourly": "06-10T13", " @Daily": "06-11T00", "@midnight": "06-11T00", "@weekly": "06-14T00"}
+    first |= {"@monthly": "07-01T00", "@yearly": "01-01T00", "@annually": "01-01T00"}
+    assert {name: runs(name, "2026-06-10T12:30", 1)[0][:8] for name in first} == first
+    with pytest.raises(InvalidMessage, match="one of @hourly"):
+        Rule.of("@reboot")
+
+
+def test_time_zones_as_people_write_them() -> None:
+    pytest.importorskip("cronsim")
+    assert {str(Rule.of("@daily", tz)) for tz in ("utc", "UTC", UTC, ZoneInfo("UTC"))} == {"0 0 * * * UTC"}
+    assert {Rule.of("@daily", tz).tz for tz in (MADRID, "europe/madrid")} == {"Europe/Madrid"}
+    with pytest.raises(InvalidMessage, match="with a name"):
+        Rule.of("@daily", timezone(timedelta(hours=1)))
+
+
 def test_the_last_run_before_a_long_pause_is_found() -> None:
     pytest.importorskip("cronsim")
     first = int(datetime(2020, 1, 1, tzinfo=UTC).timestamp())
@@ -72,7 +96,7 @@ def test_a_process_without_the_package_leaves_a_schedule_to_others(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setitem(sys.modules, "cronsim", None)
-    with pytest.raises(ConfigError, match=r"rqfast\[schedules\]"):
+    with pytest.raises(ConfigError, match=r"pip install '\.\[schedules\]'"):
         Rule.of("0 2 * * *")
     timers = DueTimers(Statements(None))
     query = timers.query(10.0)

@@ -10,18 +10,23 @@ from typing import Any
 import orjson
 import pytest
 
-from rqfast._core import STATEMENTS
+from rqfast._core import STATEMENTS, for_prefix
 from rqfast.backends.rqlite.replies import RETURNING
 from rqfast.errors import ConfigError
 from rqfast.sql import Statements, migrations
 from rqfast.sql.names import check_queue, queue_of, quote, table_names
+from rqfast.sql.objects import numbered
 
 LONGEST = "abcdefghijklmnopqrstuv_9"
 QUEUES = (None, LONGEST)
 # rqlite compresses longer statements on every request.
 MOST_BYTES = 1023
 # Plain reads, which are never in the log.
-LOOKS = ("look", "look_high", "look_list", "look_prefix")
+LOOKS = ("look", "look_high", "look_list", "look_prefix", "look_indexed", "look_indexed_high")
+LONG_READS = (
+    *LOOKS, "stats_ready", "limits", "find", "find_seq", "groups_oldest", "groups_depth", "groups_attempts",
+    "groups_name", "groups_blocked",
+)  # fmt: skip
 # Statements with RETURNING that only SQLite gets.
 FILE_ONLY = ("single_ack",)
 # Reads the wall clock of the node that answers, and is never in the log either.
@@ -32,8 +37,8 @@ FORBIDDEN = re.compile(
     r"|\b(date|time|datetime|julianday|unixepoch|strftime|timediff)\s*\(|last_insert_rowid|changes\s*\(",
     re.IGNORECASE,
 )
-# A scan of these indexes stops early, at a LIMIT or a bound of the statement.
-PARTIAL = ("g_ready", "g_pri", "g_due")
+# A scan of these indexes stops early, at a LIMIT or a bound of the statement. g_asked has a row for each claim.
+PARTIAL = ("g_ready", "g_pri", "g_due", "g_asked")
 HOT = (
     "publish",
     "dedup",
@@ -49,6 +54,7 @@ HOT = (
     "outcome",
     "run",
     "single",
+    "stored",
 )
 
 
@@ -93,9 +99,9 @@ def selects_cut(text: str) -> Iterator[str]:
 
 def test_a_statement_is_short() -> None:
     for name, text in ALL:
-        if name in LOOKS:
+        if name in LONG_READS and len(text.encode()) > MOST_BYTES:
             assert text.startswith(("SELECT ", "WITH ")), "only what is never in the log may be longer"
-        else:
+        elif " INSTEAD OF " not in text or name not in Statements(None).schema:  # Those are sent only once.
             assert len(text.encode()) <= MOST_BYTES, name
 
 
@@ -104,7 +110,7 @@ def test_a_request_to_the_tables_of_harel_is_short() -> None:
     statements = Statements(queue_of(None, "a" * 21))
     everything = statements.queue | statements.operate
     longer = [name for name, text in everything.items() if len(text) > MOST_BYTES]
-    assert set(longer) <= {*LOOKS}
+    assert set(longer) <= {*LONG_READS}
 
 
 def test_a_statement_does_the_same_on_every_node() -> None:
@@ -127,7 +133,7 @@ def test_only_named_statements_return_rows_and_rqlite_sees_that_they_do() -> Non
 def check_returning(text: str) -> None:
     """Check that rqlite v8 finds the RETURNING. It finds none in a text that its parser does not understand."""
     head, tail = text.split("RETURNING ")
-    assert head.startswith(("UPDATE ", "INSERT INTO ")) and tail
+    assert head.startswith(("UPDATE ", "INSERT INTO ")) and tail and " OR FAIL " not in head
     assert " FROM " not in outside_brackets(head) or head.startswith("INSERT INTO ")
     assert "INDEXED BY" not in outside_brackets(head)
     assert not re.search(r"MATERIALIZED|COLLATE|\bIS (NOT )?DISTINCT\b|\bmain\.", bare(text))
@@ -208,6 +214,8 @@ def database(queue: str | None, rows: int | None, keys: bool = True) -> tuple[sq
         db.execute(str(text), parameters)
     for name in ("dedup_index", "steps_drop"):
         db.execute(statements.operate[name])
+    for name in ("g_prefix", "g_ranked"):
+        db.execute(numbered(statements.queue[name], 1))
     db.execute(statements.queue["lane_open"], ('["lane"]', 0.0))
     fill(db, statements, "g", rows or 0)
     if not keys:
@@ -276,20 +284,16 @@ def reads_all(statements: Statements, text: str, detail: str) -> bool:
 
 # After ANALYZE of a table with one row, the planner always scans that table.
 # Therefore statistics are removed as well (tests/contract/test_statistics.py).
-ONE_ROW = {"publish_expires", "dead_insert", "settle_apply", "run_rest", "run_ack_verdict"}
-# A statement with RETURNING cannot use INDEXED BY or FROM. If the statistics show fewer than about 100 rows,
-# the planner scans the table until the statistics are removed.
-NOTED = {"run_claim"}
-# From version 3.53 on, SQLite also scans for other statements then.
-SCANS_MORE = sqlite3.sqlite_version_info >= (3, 53)
-NOTED_LATELY = NOTED | {"run_acks", "run_extend", "run_rest", "settle_apply"}
+ONE_ROW = {"dead_insert", "settle_apply", "run_ack_verdict"}
 # These run again after a lost reply. They scan only the leased messages, not the queue.
 READ_AGAIN = {"claim_read", "run_read"}
 
 # These sort only the messages of a run, or the request's own rows.
-SORT_A_RUN = {"run_ack_verdict", "run_rest", "publish_replace"}
+SORT_A_RUN = {"run_ack_verdict", "run_rest", "publish_waiting"}
 # These sort only the groups that they name.
-SORT_NAMED = {"claim_list", "claim_prefix"}
+SORT_NAMED = {"stored_claim_list", "stored_claim_prefix", "claim_list", "claim_prefix", "look_list", "look_prefix"}
+# These sort only groups that they find by id, one for each limit around the prefix.
+SORT_BY_ID = {"look_indexed", "look_indexed_high"}
 
 each_database = pytest.mark.parametrize(
     ("queue", "rows"), [(queue, rows) for queue in QUEUES for rows in (None, 0, 1, 3, 50)]
@@ -301,13 +305,11 @@ each_database = pytest.mark.parametrize(
 def test_a_plan_reads_no_whole_table_and_sorts_nothing(queue: str | None, rows: int | None, keys: bool) -> None:
     db, statements = database(queue, rows, keys)
     names = {name for name in statements.queue if name.startswith(HOT)} - READ_AGAIN
-    bad = bad_plans(db, statements, {name: statements.queue[name] for name in names}, SORT_A_RUN | SORT_NAMED)
+    texts = {name: for_prefix(statements.queue[name], '["g"]') for name in names}
+    bad = bad_plans(db, statements, texts, SORT_A_RUN | SORT_NAMED)
     if rows == 1:
         bad = {name: found for name, found in bad.items() if name not in ONE_ROW}
-    if SCANS_MORE and rows is not None:
-        assert bad.keys() <= NOTED_LATELY, bad
-    else:
-        assert bad.keys() == (NOTED if rows and keys else set()), bad
+    assert not bad
     db.close()
 
 
@@ -316,6 +318,8 @@ def bad_plans(
 ) -> dict[str, list[str]]:
     """Return the bad steps of each statement that has some. Statements in `may_sort` may sort."""
     found = {name: faults(db, statements, text) for name, text in texts.items()}
+    for name in SORT_BY_ID & found.keys():
+        found[name] = [fault for fault in found[name] if not re.fullmatch(r"USE TEMP [^,]*\(group_id=\?\)'\]", fault)]
     for name in may_sort & found.keys():
         found[name] = [fault for fault in found[name] if "TEMP B-TREE" not in fault]
     return {name: some for name, some in found.items() if some}
@@ -349,7 +353,7 @@ def test_a_plan_of_an_operating_call_reads_no_whole_table(queue: str | None, row
             del bad[name]
     tolerated = DECIDED.get(rows or 0, set())
     if rows == 1:
-        tolerated = tolerated | ({"dead_all", "find"} if SCANS_MORE else {"dead_all"})
+        tolerated = tolerated | {"dead_all"}
     assert bad.keys() <= tolerated, bad
     db.close()
 
@@ -370,7 +374,7 @@ def test_a_bad_plan_is_seen() -> None:
 
 
 @pytest.mark.parametrize("rows", [None, 0, 1, 2, 3, 5, 10, 50, 200])
-def test_the_work_of_a_request_does_not_grow_with_the_queue(rows: int | None) -> None:
+def test_the_work_of_a_statement_does_not_grow_with_the_queue(rows: int | None) -> None:
     few, many = work(rows, 200), work(rows, 4000)
     grown = {name: (few[name], many[name]) for name in few if many[name] > 2 * few[name] + 300}
     assert not grown
@@ -380,21 +384,19 @@ def work(rows: int | None, more: int) -> dict[str, int]:
     """Count the steps of SQLite's VM, in tens, for each statement. `more` groups are added after ANALYZE."""
     db, statements = database(None, rows)
     fill(db, statements, "h", more)
-    names = ["h4"]
-    acks = orjson.dumps([[1, "~w:1", "h1"]]).decode()
     nacks = orjson.dumps([[1, "~w:1", "h1", 1, 0.0]]).decode()
-    groups = orjson.dumps([[name] for name in names]).decode()
+    groups = '{"h4":0}'
     program: list[tuple[str, tuple[object, ...]]] = [
-        ("ack_verdict", (acks, "lane")),
-        ("ack_delete", (acks, "lane")),
+        ("ack_verdict", ("[1]", "lane", '{"~w:1":{"1":"h1"}}')),
+        ("ack_delete", ("[1]", "lane", '{"h1":0}')),
         ("settle_verdict", (nacks, "lane")),
         ("dead_insert", (nacks, "lane")),
         ("dead_delete", (nacks, "lane")),
         ("settle_apply", (nacks, "lane", 1, 1)),
         ("groups_ready", (groups,)),
         ("groups_drain", ()),
-        ("publish_plain", ('[["h4","1"]]', "lane")),
-        ("publish_groups", ('[["h4",0]]',)),
+        ("publish_plain", ('{"h4":"1"}',)),
+        ("publish_groups", (groups,)),
         ("wake_due", (300,)),
         ("claim_any", (1, 4.5)),
         ("claim_heads", ("~x:1", 4.5)),
@@ -432,8 +434,20 @@ def count_steps(db: sqlite3.Connection, program: list[tuple[str, str, tuple[obje
 def test_the_work_of_a_run_does_not_grow_with_its_group(rows: int | None) -> None:
     few, many = run_work(rows, 200), run_work(rows, 4000)
     grown = {name: (few[name], many[name]) for name in few if many[name] > few[name] + 300}
-    noted = NOTED_LATELY if SCANS_MORE else NOTED
-    assert noted >= set(grown) >= NOTED if rows in (2, 3, 50) else not grown
+    assert not grown
+
+
+@pytest.mark.parametrize("rows", [None, 0, 2, 3, 10, 50, 100])
+def test_settlements_do_not_read_the_messages_between_them(rows: int | None) -> None:
+    def steps(count: int) -> int:
+        db, statements = database(None, rows)
+        fill(db, statements, "h", count)
+        nacks = orjson.dumps([[seq, "~w:1", "h1", 1, 0.0] for seq in (1, count)]).decode()
+        taken = count_steps(db, [("nacks", statements.queue["settle_apply"], (nacks, "lane", 1, count))])
+        db.close()
+        return taken["nacks"]
+
+    assert steps(2000) <= steps(200) + 10
 
 
 def run_work(rows: int | None, count: int) -> dict[str, int]:
@@ -449,13 +463,15 @@ def run_work(rows: int | None, count: int) -> dict[str, int]:
     db.execute(statements.queue["claim_any"], (1, 30.0))
     turn = db.execute("SELECT turn FROM groups WHERE group_id='hot'").fetchone()[0]
 
+    seqs = {str(seq): "hot" for seq in range(first, first + 20)}
+
     def listed(*more: object) -> str:
         return orjson.dumps([[seq, f"{token}{turn}", "hot", *more, turn] for seq in range(first, first + 20)]).decode()
 
     program: list[tuple[str, tuple[object, ...]]] = [
         ("run_claim", (token, 30.0, 20)),
         ("run_read", (token,)),
-        ("ack_verdict", (listed(), "lane")),
+        ("ack_verdict", (str(list(map(int, seqs))), "lane", orjson.dumps({f"{token}{turn}": seqs}).decode())),
         ("run_acks", (listed(), "lane")),
         ("run_ack_verdict", (listed(), "lane")),
         ("settle_verdict", (listed(4, 5.0), "lane")),

@@ -30,7 +30,7 @@ from rqfast import (
     Worker,
 )
 from rqfast.testing import BlockingTest, Clock, Handled, TestWorker
-from rqfast.worker.user_sql import Database
+from rqfast.transport.user_sql import Database
 from tests.script import run_python
 
 pytest_plugins = ["rqfast.testing.plugin"]
@@ -432,7 +432,7 @@ def test_a_handler_that_never_ends() -> None:
 def test_a_handler_that_always_fails_and_has_no_cap() -> None:
     worker = Worker(NOBODY)
 
-    @worker.subscriber(group="crm")
+    @worker.subscriber(group="crm", backoff=0)
     async def sync(change: int) -> None:
         raise ValueError("never")
 

@@ -21,7 +21,7 @@ class _Forms(HTMLParser):
         values = {name: value or "" for name, value in attrs}
         if tag == "form":
             self._form = values["action"], {}
-        elif tag == "input":
+        elif tag == "input" and values.get("type") != "checkbox":
             self._form[1][values["name"]] = values.get("value", "")
         self._in_button = tag == "button"
 

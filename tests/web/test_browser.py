@@ -9,13 +9,16 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from functools import partial
 from typing import Any, TypeAlias
+from urllib.parse import quote
 from urllib.request import urlopen
 
 import pytest
 
 import rqfast
 from tests.cluster import Cluster, free_port, wait_until
+from tests.web.incident import dead_letter, shop
 
 BROWSER = os.environ.get("RQFAST_BROWSER") or shutil.which("chromium") or shutil.which("google-chrome")
 try:
@@ -27,7 +30,17 @@ if BROWSER is None:
 
 # Of a desktop and of a phone: width, height and colours
 SIZES: tuple[tuple[int, int, Any], ...] = ((1280, 900, "light"), (390, 844, "dark"))
-PATHS = ("/", "/groups", "/group?name=running", "/message?find=order-0", "/dead", "/schedules", "/workers", "/missing")
+PATHS = (
+    "/",
+    "/groups",
+    "/group?name=running",
+    "/message?find=order-0",
+    "/dead",
+    "/schedules",
+    "/limits",
+    "/workers",
+    "/missing",
+)
 
 Show: TypeAlias = Callable[..., "Page"]
 
@@ -146,14 +159,65 @@ def test_a_question_takes_three_clicks_at_most_or_only_the_keyboard(show: Show, 
     expect(page.get_by_role("status")).to_have_text("Moved 1 dead letter back to the queue.")
 
 
+def press_buttons(page: Page, *buttons: str, result: str) -> None:
+    for button in buttons:
+        page.get_by_role("button", name=button, exact=True).first.click()
+    expect(page.get_by_role("status")).to_have_text(result)
+
+
+def test_an_incident_on_a_phone(show: Show, queue: rqfast.Transport[Any], url: str) -> None:
+    name = "a\nb\r\nc\r%0A" + "long" * 30
+    queue.schedule(name, "0 0 1 1 *", name)
+    queue.limit(name, 1)
+    seqs = dead_letter(queue, ["x/1", "x/2", "x/3"], "long" * 500)
+    with shop(url, queue):
+        page = show("--write", "--payload")
+        page.set_viewport_size({"width": 390, "height": 844})
+        for path, text in (
+            ("/", "No live subscription matches 1 ready group"),
+            ("/workers", "shopshop"),
+            ("/message?find=fails", "in charge"),
+            ("/schedules", "longlong"),
+            ("/limits", "longlong"),
+            ("/dead?prefix=x", "3 dead letters"),
+        ):
+            page.goto(path)
+            expect(page.get_by_role("main")).to_contain_text(text)
+            assert page.evaluate("document.documentElement.scrollWidth") == 390, path
+    press = partial(press_buttons, page)
+    page.get_by_label("Select this page").check()
+    page.get_by_label(f"Select message {seqs[1]}").uncheck()
+    with page.expect_request_finished():
+        page.evaluate("htmx.trigger('#live', 'poll')")
+    press("Delete selected", "Delete", result="Deleted 2 dead letters.")
+    assert [letter.seq for letter in queue.dead_letters(prefix="x")] == [seqs[1]]
+
+    page.goto("/message?find=sleeps")
+    press("End the sleep", "Release", result="Released 1 group.")
+    page.goto("/schedules")
+    press("Pause", result="Paused 1 schedule.")
+    assert queue.schedules()[0].paused
+    press("Resume", result="Resumed 1 schedule.")
+    press("Run now", "Run", result="Published a run of 1 schedule.")
+    page.goto(f"/group?name={quote(name)}")
+    press("Pause", result="Paused 1 group.")
+    page.get_by_role("button", name="Delete all messages").click()
+    expect(page.get_by_role("main")).to_contain_text("Delete 1 message?")
+    queue.publish(name, "late")
+    press("Delete", result="Deleted 1 message.")
+
+    page.goto("/limits")
+    page.get_by_role("link", name="Change").click()
+    page.get_by_label("Rate").fill("100/m")
+    press("Set the limit", "Set", result="Set 1 limit.")
+    assert [(limit.prefix, limit.running, limit.rate) for limit in queue.limits()] == [(name, 1, (100, 60))]
+    press("Remove", "Remove", result="Removed 1 limit.")
+    assert queue.limits() == []
+
+
 def test_every_action(show: Show, queue: rqfast.Transport[Any]) -> None:
     page = show("--write")
-
-    def press(*buttons: str, result: str) -> None:
-        for button in buttons:
-            page.get_by_role("button", name=button, exact=True).first.click()
-        expect(page.get_by_role("status")).to_have_text(result)
-
+    press = partial(press_buttons, page)
     press("Pause the queue", "Pause", result="Paused the queue.")
     press("Resume the queue", result="Resumed the queue.")
     page.get_by_role("link", name="Groups", exact=True).click()

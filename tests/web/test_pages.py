@@ -16,7 +16,7 @@ from rqfast.web import app
 from tests.web.conftest import HOSTILE, Open
 from tests.web.forms import press, send
 
-PATHS = ("/", "/groups", "/group?name=retrying", "/message?find=order-0", "/dead", "/schedules", "/workers")
+PATHS = ("/", "/groups", "/group?name=retrying", "/message?find=order-0", "/dead", "/schedules", "/limits", "/workers")
 
 
 def test_the_overview_counts_messages_by_state(browse: Open) -> None:
@@ -32,6 +32,9 @@ def test_the_overview_shows_limits(browse: Open, queue: rqfast.Transport[Any]) -
     queue.claim_many(limit=9)
     text = browse().get("/").text
     assert ">new*</a>" in text and "1 of 1<" in text and "1 of 5 in" in text
+    for path in ("/groups", "/group?name=new-2"):
+        assert "waits for the limit new*" in browse().get(path).text
+    assert "<dd>new*</dd>" in browse().get(f"/message?find={queue.peek('new-2')[0].seq}").text
 
 
 def test_groups_by_prefix_and_state(browse: Open) -> None:
@@ -136,7 +139,7 @@ def test_names_with_any_character(browse: Open) -> None:
 
 @pytest.mark.parametrize("path", ["/group?name=running", "/message?find=order-0"])
 def test_payloads_are_hidden_by_default(browse: Open, path: str) -> None:
-    payload = "{&#34;order&#34;:0}"
+    payload = "{\n  &#34;order&#34;: 0\n}"
     assert payload not in browse().get(path).text
     assert payload in browse(payload=True).get(path).text
     without = browse(payload=True, allow=lambda request, permission: "ann" if permission == "view" else None)
@@ -177,12 +180,10 @@ def test_an_action_applies_to_all_that_match(browse: Open, queue: rqfast.Transpo
     assert "<b>150 groups</b>" in question
     assert queue.stats().paused == 1, "it must ask first"
     queue.publish("g150", 1)
-    question = send(page, question, "Pause").text
-    assert "It was 150" in question and "<b>151 groups</b>" in question
-    assert "Paused 151 groups." in send(page, question, "Pause").text
-    assert queue.stats().paused == 152
+    assert "Paused 150 groups." in send(page, question, "Pause").text
+    assert [group.group_id for group in queue.groups(prefix="g", state="ready")] == ["g150"]
     assert [record.message for record in caplog.records if record.name == "rqfast.web"] == [
-        "user ann: Paused 151 groups (prefix g)"
+        "user ann: Paused 150 groups (prefix g)"
     ]
 
 

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import os
 import threading
 import time
+import weakref
 from base64 import b64decode, b64encode
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 from functools import cached_property, partial
@@ -39,7 +41,7 @@ except ModuleNotFoundError as _error:
     if (_error.name or "").partition(".")[0] != "taskiq":
         raise
     raise ModuleNotFoundError(
-        "rqfast.adapters.taskiq needs taskiq: pip install 'rqfast[taskiq]'", name=_error.name
+        "rqfast.adapters.taskiq needs taskiq: pip install '.[taskiq]' in rqfast's clone", name=_error.name
     ) from None
 
 from .. import validation
@@ -48,14 +50,14 @@ from ..errors import OutcomeUnknown, RqfastError, Unavailable
 from ..messages import Duration
 from ..redaction import redact_options, redact_url
 from ..schedules import Rule
-from ..sql.task_results import RESULT, RESULTS_TABLE, save_result
+from ..sql.task_results import RESULT, RESULTS_TABLE, RESULTS_TABLE_EXISTS, save_result
 from ..transport.aio import AsyncTransport
 from ..transport.connect import connect, connect_async
 from ..transport.sync import Transport
 from ..transport.types import ConnectOptions
+from ..transport.user_sql import Database
 from ..worker.consumer import OutageLog
 from ..worker.schedules import Schedule, store_schedules
-from ..worker.user_sql import Database
 
 __all__ = ["RqfastBroker", "RqfastResults", "RqfastSchedules"]
 
@@ -108,8 +110,12 @@ class RqfastBroker(AsyncBroker):
         url, options = redact_url(url), redact_options({"lost": "warn", **options})
         self._connection = connect_async(url, decode=_to_bytes, **options)
         self._connect = partial(connect, url, **options)
-        # The leases of received messages, by the id of the task.
-        self._leases: dict[str, Lease[bytes]] = {}
+        # The id of the task of each received message. A retry has the same id, and may arrive before the ack.
+        self._leases: dict[Lease[bytes], str] = {}
+        self._not_started: dict[Lease[bytes], str] = {}
+        # What a worker does first. `run_receiver_task` sends no event WORKER_STARTUP.
+        self._before_listening: list[Callable[[], Awaitable[None]]] = []
+        self._started_as_worker = False
         self._stopping = threading.Event()
         self._extending: threading.Thread | None = None
         self.add_middlewares(_TaskEnds())
@@ -122,10 +128,7 @@ class RqfastBroker(AsyncBroker):
     async def startup(self) -> None:
         """Open the queue. taskiq's worker and scheduler call this. Other programs should, too."""
         await self.queue.worker_api.opened()
-        if self.is_worker_process:
-            self._stopping.clear()
-            self._extending = threading.Thread(target=self._extend_leases, name="rqfast: leases", daemon=True)
-            self._extending.start()
+        self._started_as_worker = self.is_worker_process
         await super().startup()
 
     async def shutdown(self) -> None:
@@ -134,15 +137,20 @@ class RqfastBroker(AsyncBroker):
         self._stopping.set()
         if self._extending is not None:
             await asyncio.to_thread(self._extending.join, STOP_TIMEOUT)
+            self._extending = None
         if "queue" in vars(self):
             async with vars(self).pop("queue") as queue:
-                await queue.nack_many(self._leases.values(), count=False)
+                await queue.nack_many(list(self._leases), count=False)
                 self._leases.clear()
+                self._not_started.clear()
 
     async def kick(self, message: BrokerMessage) -> None:
         """Publish the message of a task."""
+        await self._publish(message)
+
+    async def _publish(self, message: BrokerMessage) -> int:
         labels = message.labels
-        await self.queue.publish(
+        return await self.queue.publish(
             _group(message.task_name, message.task_id, labels),
             _to_json(message.message),
             int(labels.get("priority", 0)),
@@ -153,6 +161,12 @@ class RqfastBroker(AsyncBroker):
 
     async def listen(self) -> AsyncGenerator[bytes | AckableMessage, None]:
         """Claim messages and yield them, as long as the worker runs."""
+        if not self._started_as_worker:
+            await self._prepare_worker()
+        if self._extending is None:
+            self._stopping.clear()
+            self._extending = threading.Thread(target=self._extend_leases, name="rqfast: leases", daemon=True)
+            self._extending.start()
         outage = OutageLog("taskiq")
         while True:
             try:
@@ -165,6 +179,14 @@ class RqfastBroker(AsyncBroker):
             outage.log_recovery()
             if message is not None:
                 yield message
+
+    async def _prepare_worker(self) -> None:
+        try:
+            for prepare in self._before_listening:
+                await prepare()
+        except Exception:
+            await asyncio.sleep(RETRY_DELAY)  # taskiq logs the error, and listens again at once.
+            raise
 
     async def _receive(self, lease: Lease[bytes]) -> AckableMessage | None:
         """Return a claimed message as taskiq needs it, or None if this worker cannot run its task.
@@ -186,32 +208,37 @@ class RqfastBroker(AsyncBroker):
             await self.result_backend.set_result(message.task_id, _failure(LookupError(reason)))
             await self._refuse(lease, reason)
             return None
-        self._leases[message.task_id] = lease
-        return AckableMessage(data=data, ack=partial(self._ack, message.task_id, lease))
+        self._leases[lease] = self._not_started[lease] = message.task_id
+        ack = partial(self._ack, lease)
+        # A cancelled receiver discards what it has prefetched, and does not tell the broker.
+        weakref.finalize(ack, self._discard, lease)
+        return AckableMessage(data=data, ack=ack)
 
     async def _refuse(self, lease: Lease[bytes], reason: str) -> None:
         log.warning("message %d of %r becomes a dead letter: %s", lease.seq, lease.group_id, reason)
         await self.queue.dead_letter(lease, validation.shortened_reason(reason))
 
-    async def _ack(self, task: str, lease: Lease[bytes]) -> None:
+    async def _ack(self, lease: Lease[bytes]) -> None:
         # Another worker may have the message if the lease was lost, or if this worker has returned it.
-        if self._forget(task, lease):
+        if self._forget(lease):
             await self.queue.ack(lease)
 
-    def _forget(self, task: str, lease: Lease[bytes], _: object = None) -> bool:
-        """Do not extend a lease any more. Return False if it is unknown, for example because the task has a new one."""
-        is_known = self._leases.get(task) is lease
-        if is_known:
-            self._leases.pop(task, None)  # the other thread may be faster
-        return is_known
+    def _discard(self, lease: Lease[bytes]) -> None:
+        """Let the lease of a message end that will never start. `shutdown` still returns it at once."""
+        if self._not_started.pop(lease, None) and lease in self._leases:
+            self._leases[lease] = ""
+
+    def _forget(self, lease: Lease[bytes], _: object = None) -> bool:
+        """Do not extend a lease any more. Return False if it is unknown."""
+        return self._leases.pop(lease, None) is not None
 
     def _extend_leases(self) -> None:
         """Extend leases in a thread of its own, so that a task that blocks the event loop keeps its message."""
         queue: Transport[Any] | None = None
         with ExitStack() as stack:
             while not self._stopping.wait(self._visibility / CHECKS_PER_LEASE):
-                leases = self._leases.copy()
-                due = {lease: task for task, lease in leases.items() if lease.remaining() <= self._visibility / 2}
+                leases = [(lease, task) for lease, task in self._leases.copy().items() if task]
+                due = {lease: task for lease, task in leases if lease.remaining() <= self._visibility / 2}
                 if not due:
                     continue
                 try:
@@ -222,7 +249,7 @@ class RqfastBroker(AsyncBroker):
                     continue
                 for lease in lost:
                     # If it is unknown, the task has ended in the meantime.
-                    if self._forget(due[lease], lease):
+                    if self._forget(lease):
                         log.warning("another worker has taken the message of task %s, which still runs", due[lease])
 
 
@@ -232,9 +259,11 @@ class _TaskEnds(TaskiqMiddleware):
     broker: RqfastBroker
 
     def pre_execute(self, message: TaskiqMessage) -> TaskiqMessage:
-        lease, running = self.broker._leases.get(message.task_id), asyncio.current_task()
+        waiting, running = self.broker._not_started, asyncio.current_task()
+        lease = next((lease for lease, task in waiting.copy().items() if task == message.task_id), None)
         if lease is not None and running is not None:
-            running.add_done_callback(partial(self.broker._forget, message.task_id, lease))
+            waiting.pop(lease, None)
+            running.add_done_callback(partial(self.broker._forget, lease))
         return message
 
 
@@ -268,17 +297,21 @@ class RqfastResults(AsyncResultBackend[Any]):
         self._connection = connect_async(url, **options)
         self._keep = validation.seconds(keep, "keep", positive=True)
         self._serializer = serializer or JSONSerializer()
+        self._has_table = False
 
     @cached_property
     def _queue(self) -> AsyncTransport[Any]:
         return self._connection.make()
 
     async def startup(self) -> None:
-        """Create the table."""
-        await Database(self._queue).execute(RESULTS_TABLE)
+        """Create the table. Saving also does, because `run_receiver_task` does not call this."""
+        if not self._has_table:
+            await Database(self._queue).execute(RESULTS_TABLE)
+            self._has_table = True
 
     async def shutdown(self) -> None:
         """Close the connection."""
+        self._has_table = False
         if "_queue" in vars(self):
             await vars(self).pop("_queue").close()
 
@@ -320,10 +353,13 @@ class RqfastResults(AsyncResultBackend[Any]):
 
     async def _save(self, name: str, value: TaskiqResult[Any] | TaskProgress[Any]) -> None:
         text = _to_json(self._serializer.dumpb(value.model_dump(mode="json"))).decode()
+        await self.startup()
         await self._queue.worker_api.run(save_result(name, text, time.time(), self._keep))
 
     async def _load(self, name: str) -> Any:
-        rows = await Database(self._queue).query(RESULT, name)
+        database = Database(self._queue)
+        self._has_table = self._has_table or bool((await database.query(RESULTS_TABLE_EXISTS))[0][0])
+        rows = await database.query(RESULT, name) if self._has_table else []
         return self._serializer.loadb(_to_bytes(rows[0][0])) if rows else None
 
 
@@ -346,6 +382,7 @@ class RqfastSchedules(ScheduleSource):
     def __init__(self, broker: RqfastBroker) -> None:
         self._broker = broker
         broker.add_event_handler(TaskiqEvents.WORKER_STARTUP, lambda _: self.startup())
+        broker._before_listening.append(self.startup)
 
     async def startup(self) -> None:
         """Store the schedules that tasks declare."""
@@ -355,7 +392,14 @@ class RqfastSchedules(ScheduleSource):
                 schedule.setdefault("schedule_id", f"{name}/{number}")
         labels = LabelScheduleSource(self._broker)
         await labels.startup()
-        declared = [self._schedule(one, DECLARED) for one in await labels.get_schedules()]
+        declared = []
+        for one in await labels.get_schedules():
+            if one.time is None or one.cron or one.interval:
+                declared.append(self._schedule(one, DECLARED))
+            elif _seconds_until(one.time):
+                await self.add_schedule(one)
+            else:
+                log.info("schedule %r is not stored again, because its time has passed", one.schedule_id)
         await store_schedules(self._broker.queue, DECLARED, declared)
 
     async def get_schedules(self) -> list[ScheduledTask]:
@@ -364,13 +408,21 @@ class RqfastSchedules(ScheduleSource):
 
     async def add_schedule(self, schedule: ScheduledTask) -> None:
         """Store a schedule. The methods `schedule_by_cron`, `schedule_by_interval` and `schedule_by_time` call this."""
+        queue, name, newest = self._broker.queue, schedule.schedule_id, math.inf
         if schedule.time is None:
-            await self._broker.queue.worker_api.schedule(*self._schedule(schedule))
-            return
-        due = schedule.time if schedule.time.tzinfo else schedule.time.replace(tzinfo=UTC)
-        message = self._message(schedule, schedule.task_id or schedule.schedule_id)
-        message.labels = {**message.labels, "delay": max(0.0, (due - datetime.now(UTC)).total_seconds())}
-        await self._broker.kick(message)
+            await queue.worker_api.schedule(*self._schedule(schedule))
+        else:
+            message = self._message(schedule, schedule.task_id or name)
+            message.labels = {**message.labels, "delay": _seconds_until(schedule.time)}
+            newest = await self._broker._publish(message)
+            await queue.unschedule(name)
+        # Delete only now, so that a crash loses nothing. Of two calls at once, the later one stays.
+        for old in await queue.find(name):
+            if old.seq < newest and old.state not in ("dead", "deleted", "done") and not self._is_retry(old.event):
+                await queue.delete(old.seq)
+
+    def _is_retry(self, data: bytes) -> bool:
+        return not self._broker.formatter.loads(data).labels.keys().isdisjoint(("_retries", "X-Taskiq-requeue"))
 
     async def delete_schedule(self, schedule_id: str) -> None:
         """Remove a schedule. Runs that have started continue."""
@@ -384,12 +436,8 @@ class RqfastSchedules(ScheduleSource):
             ValueError: the queue has no such schedules.
         """
         when = timedelta(seconds=task.interval) if isinstance(task.interval, int) else task.interval
-        if isinstance(task.cron_offset, timedelta) or (task.cron is None and when is None):
-            raise ValueError(
-                f"schedule {task.schedule_id!r} must have cron or interval, and cron_offset must be the name of a time "
-                "zone; for a task that runs once, call schedule_by_time"
-            )
-        rule = Rule.of(task.cron or when, task.cron_offset, worker=worker)
+        zone = _zone(task.cron_offset, task.schedule_id) if task.cron else None
+        rule = Rule.of(task.cron or when, zone, worker=worker)
         group = _group(task.task_name, task.schedule_id.removeprefix(f"{task.task_name}/"), task.labels)
         message = self._message(task, task.task_id or "")
         return Schedule(task.schedule_id, rule, group, _to_json(message.message))
@@ -411,7 +459,22 @@ class RqfastSchedules(ScheduleSource):
 
 def _group(task: str, own: str, labels: dict[str, Any]) -> str:
     """Return the group that the label names, or one that no other message has. Its prefix can have a limit."""
-    return str(labels.get("group") or f"{task}/{own}")
+    group = labels.get("group")
+    return f"{task}/{own}" if group in (None, "") else str(group)
+
+
+def _seconds_until(moment: datetime) -> float:
+    """Return 0 for a time that has passed. As in taskiq, a time without a zone is in UTC."""
+    return max(0.0, (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp() - time.time())
+
+
+def _zone(offset: str | timedelta | None, schedule: str) -> str | None:
+    if not isinstance(offset, timedelta):
+        return offset
+    hours, rest = divmod(offset, timedelta(hours=1))
+    if rest or not -12 <= hours <= 14:
+        raise ValueError(f"schedule {schedule!r}: cron_offset must be -12 to 14 whole hours, or the name of a zone")
+    return f"Etc/GMT{-hours:+d}"  # These names have the opposite sign.
 
 
 def _failure(error: Exception) -> TaskiqResult[Any]:

@@ -9,6 +9,7 @@ from typing import Any, Generic, Protocol, Self, TypeVar
 from .._core import Batch, Publish, Reply, ReplySummary, Request
 from ..errors import Unavailable
 from ..sql import Statements
+from .clock import QueueClock
 from .hub.client import HubClient
 
 R = TypeVar("R")
@@ -38,6 +39,18 @@ class Query(Generic[R]):
     statements: Rows
     answer: Callable[[list[Rows]], R]
     is_weak: bool = False
+
+
+class QueueInfo(Protocol):
+    """What operations need to know about the queue of a transport. See `Backend`."""
+
+    key: Hashable
+    statements: Statements
+    is_replicated: bool
+    clock: QueueClock
+
+    def now(self) -> float: ...
+    def prepare_statement(self, statement: list[Any]) -> list[Any]: ...
 
 
 class Lane(Protocol):
@@ -79,6 +92,7 @@ class Backend(Protocol):
         max_request_size: the size above which a request takes no more messages, in bytes.
         timeout: how long a call may take, in seconds.
         now: returns the queue's time, in seconds since 1970.
+        clock: has that time, and the time of day.
         is_replicated: whether several nodes apply each statement by themselves.
     """
 
@@ -91,6 +105,7 @@ class Backend(Protocol):
     timeout: float
     is_replicated: bool
     now: Callable[[], float]
+    clock: QueueClock
 
     @property
     def opening_status(self) -> str:

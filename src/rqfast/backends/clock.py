@@ -8,6 +8,7 @@ time without clients.
 from __future__ import annotations
 
 import logging
+import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -41,12 +42,22 @@ class QueueClock:
         self.source = source
         # A single number, so that threads never read half a change. With a source it is t, else t - monotonic().
         self._base = 0.0 if source is not None else -time.monotonic()
+        # How far the wall clock of the database's server is ahead of ours.
+        self._server_ahead = 0.0
 
     def now(self) -> float:
         """Return the queue's time, in seconds since 1970 UTC."""
         if self.source is not None:
             return max(self._base, float(self.source()))
         return self._base + time.monotonic()
+
+    def time_of_day(self) -> float:
+        """Return the wall clock of the machine that has the database. Unlike `now`, it follows corrections."""
+        return self.now() if self.source is not None else time.time() + self._server_ahead
+
+    def saw_server(self, wall: float, asked_at: float) -> None:
+        """Learn the server's wall clock from a read that began at `asked_at` on ours. A slow read proves little."""
+        self._server_ahead = min(max(self._server_ahead, wall - time.time()), wall - asked_at)
 
     def saw(self, t: float) -> None:
         """Learn t from a reply, so that the estimate is never behind the database."""
@@ -82,6 +93,8 @@ def log_refused(ahead: float, node: str) -> None:
 
 def boot_clock() -> tuple[str, float] | None:
     """Return the machine's boot id and the seconds since boot, or None if they are unknown."""
+    if sys.platform != "linux":
+        return None
     try:
         boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
         return boot, time.clock_gettime(time.CLOCK_BOOTTIME)

@@ -8,19 +8,21 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import orjson
 
-from ..database_url import parse_nodes, sqlite_path
+from ..database_url import DatabaseUrl, parse_nodes, sqlite_path
 from ..errors import ConfigError, SchemaError
 from ..sql import Statements, migrations
-from ..sql.names import TABLES, VIEWS, check_queue, is_shared, quote, table_names
+from ..sql.definitions import Definition, all_names, definitions, is_lost_query
+from ..sql.names import check_queue, is_shared, table_names
+from ..sql.objects import CURRENT, LEGACY_TABLES, LEGACY_TRIGGERS, Version
 from .base import ReadFunction
-from .sqlite.connection_class import CONNECTION
+from .sqlite.connection import Connection
 
 if TYPE_CHECKING:
     from .rqlite.http import RqliteClient
@@ -41,12 +43,18 @@ class DatabaseSchema:
         triggers: triggers that keep legacy workers in order. `finish_migration` removes them.
         old_leases: number of messages that legacy workers hold.
         plain: whether there are legacy tables that rqfast has not taken over yet.
+        revisions: by name, the revision of that version. A revision only adds things.
     """
 
     queues: dict[str, int]
     triggers: list[str]
     old_leases: int
     plain: bool = False
+    revisions: dict[str, int] = field(default_factory=dict, kw_only=True)
+
+    def version(self, queue: str) -> Version:
+        """Return the version of a queue with its revision."""
+        return Version(self.queues[queue], self.revisions[queue])
 
 
 @dataclass(frozen=True)
@@ -58,63 +66,85 @@ class AdminConnection:
     rqlite: RqliteClient | None = None
 
 
-async def read_schema(url: str, is_rqlite: bool, queue: str | None = None) -> DatabaseSchema:
+async def read_schema(where: DatabaseUrl, queue: str | None = None) -> DatabaseSchema:
     """Return the schema. Triggers and old leases are those of `queue`."""
     name = check_queue(queue or None)
-    async with _admin_connection(url, is_rqlite) as database:
+    async with _admin_connection(where) as database:
         return await _read_schema(database, name)
 
 
-async def finish_migration(url: str, is_rqlite: bool, queue: str | None = None) -> DatabaseSchema:
+async def finish_migration(where: DatabaseUrl, queue: str | None = None) -> DatabaseSchema:
     """End support for legacy workers. Drop their triggers and return the previous schema. May be repeated."""
     name = check_queue(queue or None)
-    async with _admin_connection(url, is_rqlite) as database:
+    async with _admin_connection(where) as database:
         schema = await _read_schema(database, name)
-        migrations.check_version(list(schema.queues.items()), name)
+        migrations.stored_version(list(schema.queues.items()), name, create=False)
         if schema.triggers:
             await database.write([[text] for text in Statements(name).drop_compat.values()])
         return schema
 
 
-async def check_schema(url: str, is_rqlite: bool, queue: str | None = None) -> dict[str, list[str]]:
+async def check_schema(where: DatabaseUrl, queue: str | None = None) -> dict[str, list[str]]:
     """Return the schema problems by queue. With `queue`, check only that one ("" is the default queue)."""
-    async with _admin_connection(url, is_rqlite) as database:
+    async with _admin_connection(where) as database:
         schema = await _read_schema(database, None)
         if queue is not None:
-            migrations.check_version(list(schema.queues.items()), check_queue(queue or None))
+            migrations.stored_version(list(schema.queues.items()), check_queue(queue or None), create=False)
         names = list(schema.queues) if queue is None else [queue]
-        return {name: await _find_problems(database, name, schema.queues[name]) for name in names}
+        return {name: await _find_problems(database, name, schema.version(name)) for name in names}
 
 
-async def _find_problems(database: AdminConnection, queue: str, version: int) -> list[str]:
-    if version != migrations.SCHEMA_VERSION:
-        return [f"the tables have version {version}, this rqfast needs {migrations.SCHEMA_VERSION}"]
+async def _find_problems(database: AdminConnection, queue: str, version: Version) -> list[str]:
+    if version.number > migrations.SCHEMA_VERSION:
+        return [f"the tables have version {version.number}, this rqfast needs {migrations.SCHEMA_VERSION}"]
     statements = Statements(queue or None)
-    wanted = migrations.expected(statements)
-    found = await database.read([statements.opening["objects"], orjson.dumps(wanted).decode()])
+    existing = await read_objects(database, statements)
+    missing = [one.name for one in await missing_objects(database, statements, version, existing)]
     columns = await database.read([statements.opening["columns"]])
-    there = {row[0] for row in found}
-    missing = [name for name in wanted if name not in there]
-    missing += [f"column {name}" for name in migrations.missing_columns(row[0] for row in columns)]
+    missing += [f"column {name}" for name in migrations.missing_columns((row[0] for row in columns), version)]
     return [f"{name} is missing" for name in missing]
 
 
-async def drop_queue(url: str, is_rqlite: bool, queue: str) -> None:
+async def read_objects(database: AdminConnection, statements: Statements) -> dict[str, str]:
+    """Return the SQL text of a queue's tables, indexes, views and triggers, by their names."""
+    return {row[0]: row[1] for row in await database.read([statements.opening["definitions"], all_names(statements)])}
+
+
+async def missing_objects(
+    database: AdminConnection, statements: Statements, version: Version, existing: Mapping[str, str]
+) -> list[Definition]:
+    """Return the objects that a queue of `version` needs now, and that are not in `existing`."""
+    known = definitions(statements, version, in_file=database.rqlite is None)
+    absent = [one for one in known if one.name not in existing]
+    missing = [one for one in absent if not one.declared.is_optional]
+    tables = [one for one in known if one.declared.kind == "table" and one.declared.name not in LEGACY_TABLES]
+    # The conditions need sound tables, and a newer revision may have other conditions.
+    if version > CURRENT or any(existing.get(one.name) != one.text for one in tables):
+        return missing
+    allows_old_workers = any(name in existing for name in migrations.triggers(statements))
+    for one in absent:
+        if one.declared.needed_if:
+            if (await database.read(is_lost_query(statements, one)))[0][0]:
+                missing.append(one)
+        elif allows_old_workers and one.declared.name in LEGACY_TRIGGERS:
+            missing.append(one)
+    return missing
+
+
+async def drop_queue(where: DatabaseUrl, queue: str) -> None:
     """Drop a named queue and all its messages. Do nothing if it does not exist."""
     if is_shared(check_queue(queue)):
         raise ConfigError("the default queue and the tables of harel cannot be dropped")
-    names = table_names(queue)
-    async with _admin_connection(url, is_rqlite) as database:
+    async with _admin_connection(where) as database:
         if not (await database.read([Statements(None).opening["registry_there"]]))[0][0]:
             return
-        drops = [f"DROP VIEW IF EXISTS {quote(names[name])}" for name in VIEWS]
-        drops += [f"DROP TABLE IF EXISTS {quote(names[name])}" for name in TABLES]
+        drops = [one.drop for one in definitions(Statements(queue)) if one.declared.kind in ("table", "view")]
         await database.write([["DELETE FROM rqfast_schema WHERE queue=?", queue], *([text] for text in drops)])
 
 
-async def with_read_access(url: str, is_rqlite: bool, work: Callable[[ReadFunction], Awaitable[T]]) -> T:
+async def with_read_access(where: DatabaseUrl, work: Callable[[ReadFunction], Awaitable[T]]) -> T:
     """Run `work` with a function that reads user tables."""
-    async with _admin_connection(url, is_rqlite) as database:
+    async with _admin_connection(where) as database:
 
         async def read(names: list[str], statements: list[list[Any]]) -> list[Rows]:
             return [await database.read(statement) for statement in statements]
@@ -125,30 +155,29 @@ async def with_read_access(url: str, is_rqlite: bool, work: Callable[[ReadFuncti
 async def _read_schema(database: AdminConnection, queue: str | None) -> DatabaseSchema:
     statements = Statements(queue)
     opening = statements.opening
-    queues: dict[str, int] = {}
+    registry: Rows = []
     if (await database.read([opening["registry_there"]]))[0][0]:
-        queues = {row[0]: row[1] for row in await database.read([opening["registry_read"]])}
+        registry = await database.read([opening["registry_versions"]])
+    queues = {row[0]: row[1] for row in registry}
     names = orjson.dumps(migrations.triggers(statements)).decode()
     triggers = [row[0] for row in await database.read([opening["objects"], names])]
     old_leases = (await database.read([opening["old_leases"]]))[0][0] if (queue or "") in queues else 0
     tables = table_names(None)
     plain = orjson.dumps([tables["messages"], tables["groups"]]).decode()
     is_plain = "" not in queues and len(await database.read([opening["objects"], plain])) > 1
-    return DatabaseSchema(queues, triggers, old_leases, is_plain)
+    return DatabaseSchema(queues, triggers, old_leases, is_plain, revisions={row[0]: row[2] for row in registry})
 
 
 async def with_admin_connection(
-    url: str, is_rqlite: bool, work: Callable[[AdminConnection], Awaitable[T]], timeout: float = TIMEOUT
+    where: DatabaseUrl, work: Callable[[AdminConnection], Awaitable[T]], timeout: float = TIMEOUT
 ) -> T:
     """Run `work`. Each read or write may take `timeout` seconds."""
-    async with _admin_connection(url, is_rqlite, timeout) as database:
+    async with _admin_connection(where, timeout) as database:
         return await work(database)
 
 
-def _admin_connection(
-    url: str, is_rqlite: bool, timeout: float = TIMEOUT
-) -> AbstractAsyncContextManager[AdminConnection]:
-    return _on_rqlite(url, timeout) if is_rqlite else _on_sqlite(url, timeout)
+def _admin_connection(where: DatabaseUrl, timeout: float = TIMEOUT) -> AbstractAsyncContextManager[AdminConnection]:
+    return _on_rqlite(where.url, timeout) if where.is_rqlite else _on_sqlite(where.url, timeout)
 
 
 @asynccontextmanager
@@ -193,16 +222,24 @@ def _require_file(url: str) -> str:
 @asynccontextmanager
 async def _on_sqlite(url: str, timeout: float) -> AsyncIterator[AdminConnection]:
     path = _require_file(url)
-    with closing(sqlite3.connect(path, timeout=timeout, isolation_level=None, factory=CONNECTION)) as connection:
+    with closing(Connection(path, timeout)) as connection:
 
         async def read(statement: Statement) -> Rows:
-            return [list(row) for row in connection.execute(statement[0], tuple(statement[1:]))]
+            return connection.run(lambda db: list(map(list, db.execute(statement[0], tuple(statement[1:])))))
 
         async def write(statements: Sequence[Statement]) -> None:
-            with connection:
-                connection.execute("BEGIN IMMEDIATE")
-                for text, *parameters in statements:
-                    connection.execute(text, parameters)
+            def transaction(db: sqlite3.Connection) -> None:
+                lock = connection.write_lock()
+                try:
+                    lock.acquire(timeout)
+                    db.execute("BEGIN IMMEDIATE")
+                    for text, *parameters in statements:
+                        db.execute(text, parameters)
+                    db.commit()
+                finally:
+                    lock.release()
+
+            connection.run(transaction)
 
         try:
             yield AdminConnection(read, write)

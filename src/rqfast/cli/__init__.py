@@ -19,6 +19,6 @@ def main() -> int:
     except ModuleNotFoundError as error:
         if (error.name or "").partition(".")[0] not in NEEDS:
             raise
-        sys.stderr.write("rqfast: the command line needs typer and rich: pip install 'rqfast[cli]'\n")
+        sys.stderr.write("rqfast: the command line needs typer and rich: pip install '.[cli]' in rqfast's clone\n")
         return 2
     return run()

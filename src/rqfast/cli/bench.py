@@ -11,14 +11,16 @@ from typing import Annotated, Any
 import orjson
 import typer
 
+from .. import old_forms
 from ..backends.schema_admin import drop_queue
+from ..database_url import DatabaseUrl
 from ..errors import RqfastError
 from ..soak.run import new_queue_name
 from ..transport.aio import AsyncTransport
 from ..transport.connect import connect_async
 from .console import Column, json_line, print_error, print_table, print_text, redact_url
 from .database import CONNECT_RETRIES, resolve_database, temporary_database
-from .options import Json, Url
+from .options import Json, Url, duration_option
 from .progress import Bar
 
 PUBLISHERS, WORKERS, BATCH = 256, 64, 5000
@@ -73,7 +75,7 @@ MEASUREMENTS: dict[str, tuple[int, Callable[[Load], Awaitable[int]]]] = {
 
 def bench(
     url: Url = None,
-    seconds: Annotated[float, typer.Option(min=0.1, help="Duration of each measurement.")] = 3.0,
+    seconds: Annotated[float, duration_option(min=0.1, help="Duration of each measurement.")] = 3.0,
     size: Annotated[int, typer.Option(min=1, max=1_000_000, help="Payload size in bytes.")] = 100,
     groups: Annotated[int, typer.Option(min=1, help="Number of groups.")] = 1000,
     json: Json = False,
@@ -83,30 +85,29 @@ def bench(
     The benchmark uses a new queue and removes it at the end. It writes as fast as it can, which slows down other users
     of the database. Several clients together are faster than one, until the server is busy.
     """
-    where, is_rqlite = resolve_database(url)
+    where = resolve_database(url)
     queue = new_queue_name("bench")
     if not json:
         print_text(
-            f"Running {len(MEASUREMENTS)} measurements of {seconds:g} s each in a new queue of {redact_url(where)}"
+            f"Running {len(MEASUREMENTS)} measurements of {seconds:g} s each in a new queue of {redact_url(where.url)}"
         )
     results: list[dict[str, Any]] = []
 
     async def run() -> None:
-        options: dict[str, Any] = {"connect_retries": CONNECT_RETRIES} if is_rqlite else {}
-        async with connect_async(where, queue=queue, **options) as transport:
+        async with connect_async(where.url, queue=queue, **where.short_waits(CONNECT_RETRIES)) as transport:
             load = Load(transport, size, groups)
             for what in MEASUREMENTS:
                 bar.show(sum(result["messages"] for result in results), len(results), what)
                 results.append(await _measure(what, load, seconds))
 
-    with temporary_database(where, is_rqlite), Bar("Measuring", len(MEASUREMENTS), has_rate=False) as bar:
+    with temporary_database(where), Bar("Measuring", len(MEASUREMENTS), has_rate=False) as bar:
         try:
             asyncio.run(run())
         except KeyboardInterrupt:
             print_error("interrupted, removing the queue")
             raise
         finally:
-            _drop_queue(where, is_rqlite, queue)
+            _drop_queue(where, queue)
     if json:
         for result in results:
             json_line(result)
@@ -135,7 +136,8 @@ async def _measure(what: str, load: Load, seconds: float) -> dict[str, Any]:
         return round(times[int(part * len(times))] * 1000, 3) if times and call != Load.publish_many else None
 
     return {
-        "what": what,
+        "id": f"{call.__name__}_{callers}",
+        "what": old_forms.spelled(what, old_forms.MEASUREMENTS),
         "messages": messages,
         "seconds": round(elapsed, 3),
         "a_second": round(messages / elapsed, 1),
@@ -149,9 +151,9 @@ def _row(result: dict[str, Any]) -> list[str]:
     return [result["what"], f"{result['a_second']:,.0f}", *("" if ms is None else f"{ms:,.1f} ms" for ms in times)]
 
 
-def _drop_queue(where: str, is_rqlite: bool, queue: str) -> None:
+def _drop_queue(where: DatabaseUrl, queue: str) -> None:
     """Drop the queue. If that fails, print its name, so that the user can remove its tables."""
     try:
-        asyncio.run(drop_queue(where, is_rqlite, queue))
+        asyncio.run(drop_queue(where, queue))
     except RqfastError as error:
         print_error(f"could not remove the queue {queue}: {error}")

@@ -9,6 +9,7 @@ from typer.core import TyperGroup
 SECTIONS = {
     "Get started": {
         "demo": "process 20,000 messages, kill a worker, check the result",
+        "dev": "run a development server with the HTTP API of rqlite",
         "bench": "measure how fast a database is",
     },
     "Messages": {
@@ -41,6 +42,8 @@ SECTIONS = {
     "Maintain the database": {
         "schema": "show, check or upgrade the tables",
         "verify": "check the data, and compare the nodes of a cluster",
+        "backup": "copy the whole database into a checked file",
+        "restore": "replace the whole database with a backup",
         "soak": "put load on a database while processes are killed",
         "inbox": "check your own table that workers use as a queue",
     },

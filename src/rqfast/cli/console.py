@@ -12,12 +12,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, TypeVar
 
-import orjson
 from rich.cells import cell_len, set_cell_size
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from .._core import dump_json
 from ..database_url import RQLITE_SCHEMES
 from ..text import escape_control_characters
 
@@ -77,7 +77,7 @@ def printable(text: str) -> str:
 
 def json_line(value: Any) -> None:
     """Print a value as one line of JSON, with control characters escaped as JSON does it."""
-    text = orjson.dumps(value).decode()
+    text = dump_json(value).decode()
     if not text.isprintable():
         text = "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
     sys.stdout.write(text + "\n")

@@ -8,8 +8,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from .. import old_forms
 from ..backends.schema_admin import read_schema
-from ..database_url import URL_VARIABLE, parse_database_url, sqlite_path
+from ..database_url import URL_VARIABLE, DatabaseUrl, parse_database_url, sqlite_path
 from ..errors import ConfigError, QueueMissing, RqfastError
 from ..transport.connect import connect
 from ..transport.sync import Transport
@@ -23,18 +24,18 @@ ADVICE = "check --url and --queue"
 ADVICE_OR_CREATE = "check --url and --queue, or create it with --create"
 
 
-def resolve_database(url: str | None) -> tuple[str, bool]:
-    """Return the URL of the database, and whether it is an rqlite cluster.
+def resolve_database(url: str | None) -> DatabaseUrl:
+    """Return the database that a command works on.
 
     Raises:
         ConfigError: There is no URL, or it cannot be used by a command.
     """
     if not url:
         raise ConfigError(f"no database given: use --url or set {URL_VARIABLE}")
-    where, is_rqlite = parse_database_url(url)
-    if not is_rqlite and sqlite_path(where) == IN_MEMORY:
-        raise ConfigError(f"{where} cannot be used here, because it would be empty; use a file or a server")
-    return where, is_rqlite
+    where = parse_database_url(url)
+    if not where.is_rqlite and sqlite_path(where.url) == IN_MEMORY:
+        raise ConfigError(f"{where.url} cannot be used here, because it would be empty; use a file or a server")
+    return where
 
 
 def open_queue(
@@ -56,22 +57,23 @@ def open_queue(
         QueueMissing: The queue does not exist.
         SchemaError, ConfigError, Unavailable: See `connect`.
     """
-    where, is_rqlite = resolve_database(url)
-    if is_rqlite:
-        options |= {"connect_retries": CONNECT_RETRIES} | ({} if timeout is None else {"timeout": timeout})
+    where = resolve_database(url)
+    options |= where.short_waits(CONNECT_RETRIES, timeout=timeout)
     try:
-        return connect(where, queue=queue or None, create=bool(create), **options)
+        return connect(where.url, queue=queue or None, create=bool(create), **options)
     except QueueMissing as error:
-        only = only_queue(where, is_rqlite) if queue is None else None
+        only = only_queue(where) if queue is None else None
         if only is not None:
-            return connect(where, queue=only, create=False, **options)
+            return connect(where.url, queue=only, create=False, **options)
         raise QueueMissing(f"{error}; {ADVICE if create is None else ADVICE_OR_CREATE}") from error
 
 
-def only_queue(where: str, is_rqlite: bool) -> str | None:
+def only_queue(where: DatabaseUrl) -> str | None:
     """Return the name of the queue if the database has exactly one."""
+    if old_forms.ENABLED:
+        return None
     with suppress(RqfastError):
-        names = list(asyncio.run(read_schema(where, is_rqlite)).queues)
+        names = list(asyncio.run(read_schema(where)).queues)
         return names[0] if len(names) == 1 else None
     return None
 
@@ -82,9 +84,9 @@ def name_of(transport: Transport[Any]) -> str | None:
 
 
 @contextmanager
-def temporary_database(where: str, is_rqlite: bool) -> Iterator[None]:
+def temporary_database(where: DatabaseUrl) -> Iterator[None]:
     """Remove a SQLite file that did not exist before, unless it has queues, which may belong to someone else."""
-    file = None if is_rqlite else Path(sqlite_path(where))
+    file = None if where.is_rqlite else Path(sqlite_path(where.url))
     if file is None or file.exists():
         yield
         return
@@ -92,6 +94,6 @@ def temporary_database(where: str, is_rqlite: bool) -> Iterator[None]:
         yield
     finally:
         with suppress(RqfastError):  # Keep the file if in doubt.
-            if file.exists() and not asyncio.run(read_schema(where, is_rqlite)).queues:
+            if file.exists() and not asyncio.run(read_schema(where)).queues:
                 for suffix in ("", "-wal", "-shm"):
                     Path(f"{file}{suffix}").unlink(missing_ok=True)

@@ -47,7 +47,7 @@ def demo(
 ) -> None:
     """Publish a file, process it with several workers, kill one, and check that no message was lost or out of order."""
     source = MessageFile(file, group_field)
-    database = None if url is None else resolve_database(url)[0]
+    database = None if url is None else resolve_database(url).url
     folder = Path(tempfile.mkdtemp(prefix="rqfast-demo-"))
     plan = Plan(
         url=database or str(folder / "queue.db"),

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
+from ..error_kinds import headline
+from ..messages import FoundMessage
 from ..text import brief, escape_control_characters
 from .console import Column
 from .database import open_queue
@@ -16,10 +18,12 @@ from .peek import print_messages
 COLUMNS = (
     Column("id", lambda message: str(message.seq), right=True),
     Column("group", lambda message: message.group_id, narrow="fold"),
-    Column("state", lambda message: message.state),
+    Column("state", lambda message: _state(message)),
     Column("attempts", lambda message: str(message.attempts), right=True),
     Column("published (UTC)", lambda message: brief(message.published_at)),
-    Column("worker or error", lambda message: message.worker_id or message.error or message.reason or "", narrow="cut"),
+    Column(
+        "worker or error", lambda message: message.worker_id or headline(message.error or message.reason), narrow="cut"
+    ),
     Column("payload", lambda message: message.raw, narrow="fold"),
 )
 
@@ -35,7 +39,7 @@ def find(
     payload: Payload = False,
     json: Json = False,
 ) -> None:
-    """Find the messages that were published with a key, and show the state of each.
+    """Find the messages that were published with a key, and show the state of each. Those in the queue come first.
 
     "waiting" means that an earlier message of the group must be handled first. Handled messages are found if the
     history is on, see `rqfast history`. The exit code is 1 if no message is found.
@@ -43,12 +47,18 @@ def find(
     if (key is None) == (seq is None):
         raise InvalidUsage("pass either KEY or --id")
     with open_queue(url, queue) as transport:
-        messages = transport.find(key, limit, seq=seq)
+        messages = sorted(transport.find(key, limit, seq=seq), key=lambda message: message.done_at is not None)
         is_off = not messages and transport.stats().history_seconds is None
     wanted = f"the id {seq}" if key is None else f"the key {escape_control_characters(key)}"
     reason = "or handled. The history is off." if is_off else "or handled before the history begins."
     empty = f"No message has {wanted}. It was never published, {reason}"
-    more = ("state", "worker_id", "reason", "claimed_at", "done_at")
+    more = ("state", "worker_id", "reason", "claimed_at", "done_at", "limited_by", "sleeping", "traceback")
     print_messages(json, payload, messages, COLUMNS, more=more, empty=empty, limit=limit)
     if not messages:
         raise typer.Exit(FAILED)
+
+
+def _state(message: FoundMessage[Any]) -> str:
+    if message.sleeping:
+        return "sleeping"
+    return message.state if message.limited_by is None else f"{message.state} by the limit {message.limited_by}*"

@@ -9,7 +9,9 @@ from typing import Annotated, Any, Literal, TypeAlias
 import typer
 
 from ..messages import GroupInfo
+from ..old_forms import current_state
 from ..text import age, brief
+from ..transport.admin import STATES
 from ..transport.sync import Transport
 from .console import Column, print_list
 from .database import open_queue
@@ -28,14 +30,22 @@ COLUMNS = (
 PAGE = 10_000
 
 
-State: TypeAlias = Literal["ready", "running", "retrying", "delayed", "paused"]
 Order: TypeAlias = Literal["oldest", "depth", "attempts"]
+
+
+def _check_state(state: str | None) -> str | None:
+    if state is not None and current_state(state) not in STATES:
+        raise typer.BadParameter(f"{state!r} is not one of {', '.join(map(repr, STATES))}")
+    return state
 
 
 def groups(
     url: Url = None,
     queue: Queue = None,
-    state: Annotated[State | None, typer.Option(help="Only groups in this state.")] = None,
+    state: Annotated[
+        str | None,
+        typer.Option(help="Only groups in this state.", metavar=f"<{'|'.join(STATES)}>", callback=_check_state),
+    ] = None,
     order: Annotated[
         Order, typer.Option(help="Sort by the age, the number of messages, or the number of attempts.")
     ] = "oldest",
@@ -55,13 +65,17 @@ def groups(
 
 def describe_state(group: GroupInfo) -> str:
     """Return the state. A message of a paused group may still be running."""
+    if group.sleeping:
+        return "paused, sleeping" if group.state == "paused" else "sleeping"
     return "paused, running" if group.state == "paused" and group.worker_id else group.state
 
 
 def blocked_by(group: GroupInfo) -> str:
-    """Describe until when a group is blocked and by which worker. Return "" if it is not blocked."""
+    """Describe until when a group is blocked and by which worker, or by which limit. Return "" if it is not blocked."""
     if group.state == "paused" and not group.worker_id:
         return "until resumed"
+    if group.limited_by is not None:
+        return f"by the limit {group.limited_by}*"
     if group.until is None:
         return ""
     return f"until {brief(group.until)} by {group.worker_id}" if group.worker_id else f"until {brief(group.until)}"

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from datetime import timedelta
 from typing import Annotated
 
 import typer
 
 from ..text import age, brief, describe_queue
+from ..units import parse_duration
 from .console import Column, print_result
 from .database import name_of, open_queue
 from .exit_codes import InvalidUsage
@@ -31,7 +31,6 @@ COLUMNS = (
     Column("worker", lambda message: message.worker_id or "", narrow="cut"),
     Column("payload", lambda message: message.raw, narrow="fold"),
 )
-UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 
 
 def history(
@@ -81,10 +80,13 @@ def _duration(text: str) -> timedelta | None:
     """Return a time such as 7d, or None for "off"."""
     if text == "off":
         return None
-    found = re.fullmatch(r"(\d+)([smhd])", text)
-    if found is None or not int(found[1]):
-        raise InvalidUsage(f"--keep must be a time such as 7d, 12h, 30m or 90s, or off, got {text}")
     try:
-        return timedelta(**{UNITS[found[2]]: int(found[1])})
+        time = timedelta(seconds=parse_duration(text))
+    except ValueError:
+        time = None
     except OverflowError:
         raise InvalidUsage(f"--keep is too long: {text}") from None
+    # A bare 7 probably means days. As seconds, it would delete the history.
+    if not time or not text.rstrip()[-1].isalpha():
+        raise InvalidUsage(f"--keep must be a time such as 1w, 7d, 12h, 30m or 90s, or off, got {text}")
+    return time

@@ -9,7 +9,6 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -30,10 +29,10 @@ from ..transport.connect import make_backend
 from .console import json_line, print_text
 from .database import resolve_database
 from .exit_codes import FAILED, CommandError
-from .log import log_to_stderr
+from .log import Level, log_to_stderr
 from .metrics import MetricsPort, serve_metrics
 from .options import Json, Url, UrlFirst
-from .supervisor import stop_with_parent
+from .supervised import Parent, rqfast_command
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
@@ -59,6 +58,7 @@ def hub(
     check: Annotated[bool, typer.Option("--check", help="Ask the running hub for its state, and exit.")] = False,
     json: Json = False,
     supervised: Annotated[bool, typer.Option("--supervised", hidden=True)] = False,
+    log_level: Annotated[Level, typer.Option(help="Lowest level that is logged to stderr.")] = "info",
 ) -> None:
     """Merge the requests of all processes on this machine, so that they share transactions.
 
@@ -68,10 +68,10 @@ def hub(
     if check:
         _check(path, json)
         return
-    where, _ = resolve_database(database or url)
-    log_to_stderr("info")
+    where = resolve_database(database or url).url
+    log_to_stderr(log_level)
     if supervised:
-        stop_with_parent()
+        Parent()
     asyncio.run(_serve(path, where, group, metrics_port))
 
 
@@ -87,28 +87,27 @@ def _check(path: str, json: bool) -> None:
 
 
 @contextmanager
-def hub_for_processes(url: str | None, processes: int) -> Iterator[None]:
-    """Run a hub for the processes that are started meanwhile.
+def hub_for_processes(url: str | None, processes: int, log_level: Level) -> Iterator[str | None]:
+    """Run a hub for the processes of a worker, and yield its address.
 
     There is none for a single process, without `url`, if RQFAST_HUB names one, and on systems without Unix sockets.
     """
     if processes == 1 or not url or HUB_VARIABLE in os.environ or not hasattr(socket, "AF_UNIX"):
-        yield
+        yield None
         return
     folder = tempfile.mkdtemp(prefix="rqfast-")
-    address = os.environ[HUB_VARIABLE] = f"unix:{folder}/hub.sock"
+    address = f"unix:{folder}/hub.sock"
     environment = os.environ | {URL_VARIABLE: url}
-    command = [sys.executable, "-m", "rqfast.cli", "hub", "--listen", address, "--supervised"]
+    command = [*rqfast_command(), "hub", "--listen", address, "--log-level", log_level, "--supervised"]
     process = subprocess.Popen(command, stdin=subprocess.PIPE, env=environment, start_new_session=True)
     try:
         end = time.monotonic() + START_SECONDS
         while process.poll() is None and not os.path.exists(f"{folder}/hub.sock") and time.monotonic() < end:
             time.sleep(0.02)
-        yield
+        yield address
     finally:
         process.terminate()
         process.wait()
-        del os.environ[HUB_VARIABLE]
         shutil.rmtree(folder, ignore_errors=True)
 
 
@@ -160,6 +159,6 @@ async def _serve(path: str, url: str, group: str | None, metrics_port: int | Non
 async def _check_database(url: str) -> None:
     """Warn if the database does not answer. The hub continues, because it may answer later."""
     try:
-        await read_schema(url, parse_database_url(url)[1])
+        await read_schema(parse_database_url(url))
     except (RqfastError, OSError) as error:
         log.warning("the hub cannot use its database yet: %s", error)

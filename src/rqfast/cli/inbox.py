@@ -40,11 +40,13 @@ def check(
 ) -> None:
     """Show how an Inbox uses the columns of its table, and print the statements that create missing indexes."""
     address = load(where, table)
-    database, is_rqlite = resolve_database(url)
+    database = resolve_database(url)
     missing: dict[str, RequiredIndex] = {}
+    optional: dict[str, str] = {}
     error = None
     try:
-        missing = asyncio.run(with_read_access(database, is_rqlite, lambda read: inspect_table(address, read))).missing
+        info = asyncio.run(with_read_access(database, lambda read: inspect_table(address, read)))
+        missing, optional = info.missing, info.optional
     except SchemaError as schema_error:
         error = str(schema_error)
     if json:
@@ -52,12 +54,12 @@ def check(
         roles = dict(address.inbox.roles)
         json_line({"table": address.inbox.table, "roles": roles, "missing": creates, "error": error})
     else:
-        _show(address.inbox, missing, error)
+        _show(address.inbox, missing, optional, error)
     if missing or error:
         raise typer.Exit(FAILED)
 
 
-def _show(box: Inbox, missing: dict[str, RequiredIndex], error: str | None) -> None:
+def _show(box: Inbox, missing: dict[str, RequiredIndex], optional: dict[str, str], error: str | None) -> None:
     print_table((Column("role"), Column("column"), Column("", narrow="fold")), _rows(box))
     if error is not None:
         print_text(f"Error: {error}")
@@ -67,6 +69,9 @@ def _show(box: Inbox, missing: dict[str, RequiredIndex], error: str | None) -> N
         if kind == "claim" and box.roles["id"] not in index.columns:
             print_text(f"(You can add {box.roles['id']} as the last column. SQLite does so by itself.)")
     if not missing and error is None:
+        for kind, create in optional.items():
+            purpose = "wait for a later time" if kind == "due" else "have this prefix"
+            print_text(f"If thousands of rows can {purpose}, this index keeps claims fast: {create};")
         print_text("The table is complete.")
 
 

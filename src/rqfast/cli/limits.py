@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import asdict
 from typing import Annotated, Literal
 
@@ -10,6 +9,7 @@ import typer
 
 from .. import messages
 from ..text import age, describe_queue
+from ..units import parse_rate
 from .console import Column, print_list, print_result
 from .database import name_of, open_queue
 from .exit_codes import CommandError, InvalidUsage
@@ -25,13 +25,15 @@ COLUMNS = (
 
 
 def limits(
-    action: Annotated[Literal["set", "remove"] | None, typer.Argument(help="Change a limit.")] = None,
+    action: Annotated[
+        Literal["list", "set", "remove"] | None, typer.Argument(help="What to do. The default is list.")
+    ] = None,
     prefix: Annotated[
         str | None, typer.Argument(metavar="PREFIX", help='The beginning of the groups\' names. "" means all.')
     ] = None,
     running: Annotated[int | None, typer.Option(min=1, help="How many of these groups may run at once.")] = None,
     rate: Annotated[
-        str | None, typer.Option(metavar="CLAIMS/SECONDS", help="100/60 allows 100 claims in any 60 seconds.")
+        str | None, typer.Option(metavar="CLAIMS/TIME", help="100/m or 100/60 allows 100 claims in any 60 seconds.")
     ] = None,
     url: Url = None,
     queue: Queue = None,
@@ -39,10 +41,12 @@ def limits(
 ) -> None:
     """List the limits for all workers together, and how much of each is used.
 
-    "rqfast limits set tenant-7/ --running 5 --rate 100/60" sets a limit for the groups whose names begin with
+    "rqfast limits set tenant-7/ --running 5 --rate 100/m" sets a limit for the groups whose names begin with
     tenant-7/. It replaces the one for the same prefix. "rqfast limits remove tenant-7/" removes it.
     """
-    if action is not None and prefix is None:
+    if action == "list" and prefix is not None:
+        raise InvalidUsage("rqfast limits list shows all limits; omit PREFIX")
+    if action in ("set", "remove") and prefix is None:
         raise InvalidUsage(f"pass the beginning of the groups' names: rqfast limits {action} PREFIX")
     is_empty = running is None and rate is None
     if action == "set" and is_empty:
@@ -55,19 +59,27 @@ def limits(
             print_list(json, found, asdict, COLUMNS, empty="No limits.", limit=len(found) + 1)
             return
         queue = name_of(transport)
-        if action == "remove" and all(limit.prefix != prefix for limit in transport.limits()):
-            command = suggest_command(queue, "limits")
-            raise CommandError(f"{describe_queue(queue)} has no limit for {prefix!r}. To list them: {command}")
+        if action == "remove":
+            prefix = _existing_prefix(prefix, transport.limits(), queue)
         transport.limit(prefix, running, rate=None if rate is None else _parse(rate))
         text = f"Set the limit of {prefix}*." if action == "set" else f"Removed the limit of {prefix}*."
         print_result(json, {"prefix": prefix, "queue": queue or ""}, text)
 
 
+def _existing_prefix(given: str, found: list[messages.Limit], queue: str | None) -> str:
+    """Return the prefix of a limit. The list prints it with a *, but a prefix may also end with one."""
+    for prefix in (given, given.removesuffix("*")):
+        if any(limit.prefix == prefix for limit in found):
+            return prefix
+    command = suggest_command(queue, "limits")
+    raise CommandError(f"{describe_queue(queue)} has no limit for {given!r}. To list them: {command}")
+
+
 def _parse(text: str) -> tuple[int, float]:
-    found = re.fullmatch(r"(\d+)/(\d+(?:\.\d+)?)", text)
-    if found is None:
-        raise InvalidUsage(f"--rate must be a number of claims and of seconds, such as 100/60, got {text}")
-    return int(found[1]), float(found[2])
+    try:
+        return parse_rate(text)
+    except ValueError as error:
+        raise InvalidUsage(f"--rate {error}") from None
 
 
 def _rate(limit: messages.Limit) -> str:

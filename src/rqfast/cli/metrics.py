@@ -23,7 +23,9 @@ def serve_metrics(port: int, make_registry: Callable[[], CollectorRegistry]) -> 
         registry = make_registry()
         from prometheus_client import start_http_server
     except ModuleNotFoundError as error:
-        raise ConfigError("--metrics-port needs prometheus-client: pip install 'rqfast[prometheus]'") from error
+        raise ConfigError(
+            "--metrics-port needs prometheus-client: pip install '.[prometheus]' in rqfast's clone"
+        ) from error
     try:
         start_http_server(port, addr="127.0.0.1", registry=registry)
     except OSError as error:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypeAlias
+from typing import Annotated, Any, TypeAlias
 
 import typer
 
+from .. import old_forms
 from ..database_url import URL_VARIABLE
+from ..units import parse_duration
 
 QUEUE_VARIABLE = "RQFAST_QUEUE"
 
@@ -24,7 +26,7 @@ Queue: TypeAlias = Annotated[
     typer.Option(
         "--queue",
         "-q",
-        envvar=QUEUE_VARIABLE,
+        envvar=None if old_forms.ENABLED else QUEUE_VARIABLE,
         help="Queue name. Omit it for the default queue, or if the database has only one.",
         metavar="NAME",
     ),
@@ -43,3 +45,18 @@ GroupOrAll: TypeAlias = Annotated[
 MessageId: TypeAlias = Annotated[int, typer.Argument(help="Id of the message.", metavar="ID", show_default=False)]
 
 Limit: TypeAlias = Annotated[int, typer.Option(min=1, max=10_000, help="Maximum number of rows.")]
+
+
+def duration_option(*, help: str, min: float = 0) -> Any:
+    """Return an option that takes seconds, or a time such as 5m."""
+
+    def parse(value: str | float) -> float:
+        try:
+            seconds = parse_duration(str(value))
+        except ValueError as error:
+            raise typer.BadParameter(str(error)) from None
+        if seconds < min:
+            raise typer.BadParameter(f"must be at least {min:g}")
+        return seconds
+
+    return typer.Option(parser=parse, metavar="TIME", help=help)

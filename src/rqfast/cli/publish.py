@@ -3,30 +3,30 @@
 from __future__ import annotations
 
 import sys
-import time
-from collections.abc import Sequence
+from json import JSONDecodeError
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-import orjson
 import typer
 
-from ..errors import InvalidMessage, PublishIncomplete
-from ..messages import Header
-from ..text import count
-from ..text import rate as per_second
-from ..transport.sync import Transport
-from .console import json_line, print_error, print_result, print_text
-from .database import open_queue
-from .exit_codes import CommandError, InvalidUsage, code_of
-from .jsonl import Checkpoint, CorruptInput, LineFormat, Lines, NumberedLine, parse
-from .options import Create, Json, Queue, Url
-from .progress import Bar
-from .terminal import DeferredInterrupts
+from .._core import load_json
+from ..messages import Header, Message
+from ..transport.connect import connect
+from ..units import parse_rate
+from .checkpoint import Checkpoint
+from .console import print_result
+from .database import IN_MEMORY, open_queue
+from .exit_codes import CommandError, InvalidUsage
+from .options import Create, Json, Queue, Url, duration_option
+from .publish_records import RecordPublisher, check_records, print_checked
+from .reading.messages import MessageFormat, describe_json_error
+from .reading.reader import Format, Reader
+from .reading.records import MAX_RECORD, TOO_LARGE
+from .reading.source import Source
 
 # How long the deduplication ids of --resume are kept, in seconds. A run can be continued within this time.
 RESUME_DEDUP_WINDOW = 86400
-MAX_CHUNK = 20_000
+DELIMITER_NAMES = {"tab": "\t", "\\t": "\t", "comma": ",", "semicolon": ";", "pipe": "|", "space": " "}
 STDIN = "-"
 
 
@@ -38,23 +38,45 @@ def publish(
     url: Url = None,
     queue: Queue = None,
     create: Create = False,
-    file: Annotated[Path | None, typer.Option(help="JSON lines, plain or .gz. Without it, stdin is read.")] = None,
+    file: Annotated[
+        Path | None, typer.Option(help="JSON Lines, a JSON array, CSV or TSV, also gzipped. The default is stdin.")
+    ] = None,
+    file_format: Annotated[Format | None, typer.Option("--format", help="Format, if it is not recognized.")] = None,
+    encoding: Annotated[
+        str | None, typer.Option(help="Encoding, such as cp1252. UTF-8 and UTF-16 are recognized.", metavar="NAME")
+    ] = None,
+    delimiter: Annotated[
+        str | None, typer.Option(help="Delimiter of CSV: one character, or tab.", metavar="CHAR")
+    ] = None,
+    quoting: Annotated[
+        bool | None,
+        typer.Option("--quoting/--no-quoting", help="Whether quotes enclose cells of CSV and TSV, or are plain text."),
+    ] = None,
     group_field: Annotated[
         str | None,
-        typer.Option(help="Each line is only a payload, and this field contains its group.", metavar="FIELD"),
+        typer.Option(
+            help="Each record is only a payload, and this field or column contains its group.", metavar="FIELD"
+        ),
+    ] = None,
+    group_prefix: Annotated[str, typer.Option(help="Put this before the name of each group.", metavar="PREFIX")] = "",
+    key_field: Annotated[
+        str | None, typer.Option(help="This field of the payload contains its key.", metavar="FIELD")
     ] = None,
     dedup_field: Annotated[
         str | None, typer.Option(help="This field of the payload contains its deduplication id.", metavar="FIELD")
     ] = None,
-    skip: Annotated[int, typer.Option(min=0, help="Number of lines to skip at the start.")] = 0,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check the input. This needs no database.")] = False,
+    skip: Annotated[int, typer.Option(min=0, help="Number of lines to skip, or of records in a JSON array.")] = 0,
     resume: Annotated[
         Path | None,
         typer.Option(help="Save the progress in this file, and continue from it next time.", metavar="FILE"),
     ] = None,
-    rate: Annotated[float | None, typer.Option(min=0.01, help="Maximum number of messages per second.")] = None,
+    rate: Annotated[
+        str | None, typer.Option(help="Maximum messages per second, or a rate such as 100/m.", metavar="N[/TIME]")
+    ] = None,
     priority: Annotated[int, typer.Option(help="Priority of the group, 0 to 4. Workers can ask for a minimum.")] = 0,
     rank: Annotated[int, typer.Option(help="Order within the group. Smaller ranks go first.")] = 0,
-    delay: Annotated[float, typer.Option(help="Seconds until the message can be claimed.")] = 0,
+    delay: Annotated[float, duration_option(help="Time until the message can be claimed, such as 90 or 5m.")] = 0,
     header: Annotated[
         list[str] | None, typer.Option(help="Header of the message. Can be repeated.", metavar="NAME=VALUE")
     ] = None,
@@ -67,21 +89,22 @@ def publish(
         typer.Option(help="If a message with this key waits, publish nothing, or give it the new payload."),
     ] = None,
     expires: Annotated[
-        float | None, typer.Option(help="Seconds after which the message becomes a dead letter unless it was claimed.")
+        float | None, duration_option(help="Time after which the message becomes a dead letter unless it was claimed.")
     ] = None,
     json: Json = False,
 ) -> None:
-    """Publish one message and print its id. Without GROUP, publish one message per line of --file or stdin.
+    """Publish one message and print its id. Without GROUP, publish one message per record of --file or stdin.
 
-    A line is an object such as {"group_id": "customer-7", "event": {"total": 3}}. It can also have priority, rank,
-    delay, headers, dedup_id, key, if_waiting and expires. With --group-field, a line is only the payload.
+    A record is an object such as {"group_id": "customer-7", "event": {"total": 3}}. It can also have priority, rank,
+    delay, headers, dedup_id, key, if_waiting and expires. With --group-field, a record is only the payload. CSV
+    needs --group-field, and its cells stay text.
 
     Within a group, messages with a smaller rank go first. The priority does not change the order. Workers can choose to
     claim only groups of a minimum priority. The first message of a group sets the priority of the whole group.
 
     If the command is interrupted, it prints the --skip option to continue with. With --resume FILE, run the same
     command again, even after a crash. No line is published twice if you continue within a day, except lines with
-    if_waiting.
+    if_waiting. The input may grow in the meantime. It is refused if lines that were published have changed.
     """
     options: dict[str, Any] = {
         "priority": priority,
@@ -89,149 +112,111 @@ def publish(
         "delay": delay,
         "headers": _headers(header),
         "expires": expires,
+        "if_waiting": if_waiting,
     }
+    _check_encoding(encoding)
     if group is not None:
-        if file is not None or group_field is not None or resume is not None or skip or dedup_field is not None:
+        if skip or any(
+            one is not None
+            for one in (file, file_format, delimiter, quoting, group_field, key_field, dedup_field, resume)
+        ):
             raise InvalidUsage("GROUP publishes a single message; omit it to publish lines")
         if if_waiting is not None and key is None:
             raise InvalidUsage("--if-waiting needs --key")
-        payload = _payload(event)
-        with open_queue(url, queue, create=create) as transport:
-            seq = transport.publish(group, payload, dedup_id=dedup_id, key=key, if_waiting=if_waiting, **options)
-        print_result(json, {"seq": seq}, str(seq))
+        payload = _payload(event, encoding)
+        with connect(IN_MEMORY) if dry_run else open_queue(url, queue, create=create) as transport:
+            seq = transport.publish(group and group_prefix + group, payload, dedup_id=dedup_id, key=key, **options)
+        if dry_run:
+            print_checked(json, 1)
+        else:
+            print_result(json, {"seq": seq}, str(seq))
         return
-    if key is not None:
-        raise InvalidUsage("--key is for a single message; a line can have a key field")
-    if if_waiting is not None:
-        raise InvalidUsage("--if-waiting is for a single message; a line can have an if_waiting field")
-    if dedup_id is not None:
-        raise InvalidUsage("--dedup-id is for a single message; for lines use --dedup-field")
+    _check_record_options(key, key_field, dedup_id, dedup_field, if_waiting)
     if resume is not None and skip:
         raise InvalidUsage("--resume already knows which lines to skip; omit --skip")
     if file is None and sys.stdin.isatty():
         raise InvalidUsage("nothing to publish: pass GROUP and PAYLOAD, use --file, or pipe lines to stdin")
-    with Lines(file) as lines:
-        checkpoint = Checkpoint.load(resume, lines.name)
-        checkpoint.lines = checkpoint.lines or skip
-        line_format = LineFormat(group_field, dedup_field, options, None if resume is None else checkpoint.run)
+    max_rate = None if rate is None else _per_second(rate)
+    if delimiter is not None:
+        delimiter = _delimiter(delimiter, file_format)
+    if quoting is not None and file_format in ("json", "jsonl"):
+        raise InvalidUsage(f"--quoting and --no-quoting are for CSV; omit them with --format {file_format}")
+    defaults = {name: value for name, value in options.items() if value != Message.__dataclass_fields__[name].default}
+    with Source(None if str(file) == STDIN else file, encoding) as source:
+        reader = Reader(source, file_format, delimiter, group_field, quoting)
+        checkpoint = Checkpoint.load(resume, source.name)
+        checkpoint.lines, checkpoint.is_read_only = checkpoint.lines or skip, dry_run
+        run = None if resume is None else checkpoint.run
+        message_format = MessageFormat(group_field, group_prefix, dedup_field, key_field, defaults, run)
         window = {} if resume is None else {"dedup_window": RESUME_DEDUP_WINDOW}
-        with open_queue(url, queue, create=create, **window) as transport:
-            _LinePublisher(transport, lines, line_format, checkpoint, rate).run(json)
+        with connect(IN_MEMORY) if dry_run else open_queue(url, queue, create=create, **window) as transport:
+            if dry_run:
+                print_checked(json, check_records(transport, reader, message_format, checkpoint))
+            else:
+                RecordPublisher(transport, reader, message_format, checkpoint, max_rate).run(json)
 
 
-class _LinePublisher:
-    """Publishes lines in chunks and saves the progress after each chunk."""
-
-    def __init__(
-        self,
-        transport: Transport[Any],
-        lines: Lines,
-        line_format: LineFormat,
-        checkpoint: Checkpoint,
-        max_rate: float | None,
-    ) -> None:
-        self._transport = transport
-        self._lines = lines
-        self._format = line_format
-        self._checkpoint = checkpoint
-        self._max_rate = max_rate
-        self._published_before = checkpoint.published
-        self._started = time.monotonic()
-        self._interrupts = DeferredInterrupts()
-
-    @property
-    def done(self) -> int:
-        """The number of messages that this run has published."""
-        return self._checkpoint.published - self._published_before
-
-    def run(self, json: bool) -> None:
-        interrupted = False
-        with Bar("Publishing", self._lines.size) as bar, self._interrupts:
-            try:
-                self._publish_all(bar)
-            except KeyboardInterrupt:
-                interrupted = True
-        seconds = time.monotonic() - self._started
-        if json:
-            result = {"published": self.done, "lines": self._checkpoint.lines, "seconds": round(seconds, 3)}
-            json_line(result | ({"interrupted": True} if interrupted else {}))
-        elif not interrupted:
-            speed = f" in {seconds:,.1f} s ({per_second(self.done, seconds)})" if self.done else ""
-            print_text(f"Published {count(self.done, 'message')}{speed}.")
-        if interrupted:
-            maybe = ", and some of the next ones may be too" if self._interrupts.torn else ""
-            print_error(self._with_status("interrupted", maybe))
-            raise KeyboardInterrupt
-
-    def _publish_all(self, bar: Bar) -> None:
-        most = MAX_CHUNK if self._max_rate is None else max(1, min(MAX_CHUNK, int(self._max_rate / 4)))
-        try:
-            if self._checkpoint.file is not None:
-                self._checkpoint.begin(self._lines.first())
-            for last, lines in self._lines.chunks(self._checkpoint.lines, most):
-                with self._interrupts.uninterrupted():
-                    self._publish_chunk(last, lines)
-                bar.show(self.done, self._lines.position)
-                if self._max_rate is not None:
-                    time.sleep(max(0.0, self._started + self.done / self._max_rate - time.monotonic()))
-        except CorruptInput as error:
-            raise CommandError(self._with_status(str(error), advice="get the complete file and ")) from error
-
-    def _publish_chunk(self, last: int, lines: Sequence[NumberedLine]) -> None:
-        """Publish some lines and save the progress. `last` is the number of the last line, which may be blank."""
-        messages, invalid = parse(self._format, lines)
-        try:
-            self._transport.publish_many(messages)
-        except PublishIncomplete as error:
-            self._save(lines, error.index)
-            raise self._describe(error, lines) from error
-        if invalid is None:
-            self._checkpoint.save(last, len(messages))
-        else:
-            self._save(lines, len(messages))
-            raise self._invalid_line(invalid)
-
-    def _save(self, lines: Sequence[NumberedLine], published: int) -> None:
-        """Save that only the first messages of these lines were published."""
-        self._checkpoint.save(lines[published - 1][0] if published else self._checkpoint.lines, published)
-
-    def _invalid_line(self, text: str) -> CommandError:
-        self._checkpoint.on_line_fixed()
-        return CommandError(self._with_status(text, advice="fix the line and "))
-
-    def _describe(self, error: PublishIncomplete, lines: Sequence[NumberedLine]) -> CommandError:
-        """Return the error with the number of the line instead of the position in `publish_many`."""
-        cause = error.__cause__
-        if isinstance(cause, InvalidMessage) and cause.item is not None:
-            text = str(cause).removeprefix(f"item {cause.item}: ")
-            return self._invalid_line(f"line {lines[cause.item][0]}: {text}")
-        maybe = ""
-        if error.unknown:
-            maybe = f", and some of the next {count(error.unknown, 'message')} may be too"
-            if self._checkpoint.file is not None:
-                maybe += " (--resume does not publish them twice)"
-        return CommandError(self._with_status(str(cause), maybe), code_of(error))
-
-    def _with_status(self, text: str, maybe: str = "", advice: str = "") -> str:
-        """Add to a text what was published, and how to continue."""
-        done = f"{count(self.done, 'message was', 'messages were')} published" if self.done else "nothing was published"
-        lines = self._checkpoint.lines
-        how = f"continue with --skip {lines}" if lines else "start again"
-        if self._checkpoint.file is not None:
-            how = "run the same command again to continue"
-        return f"{text}; {done}{maybe}; {advice}{how}"
+def _check_record_options(
+    key: str | None, key_field: str | None, dedup_id: str | None, dedup_field: str | None, if_waiting: str | None
+) -> None:
+    if key is not None:
+        raise InvalidUsage("--key is for a single message; for lines use --key-field")
+    if dedup_id is not None:
+        raise InvalidUsage("--dedup-id is for a single message; for lines use --dedup-field")
+    if if_waiting is not None and key_field is None:
+        raise InvalidUsage("--if-waiting is for a single message, or needs --key-field")
+    if if_waiting is not None and dedup_field is not None:
+        raise InvalidUsage("pass either --if-waiting or --dedup-field, not both")
 
 
-def _payload(text: str | None) -> bytes:
+def _check_encoding(name: str | None) -> None:
+    try:
+        "a".encode(name or "utf-8")
+    except (LookupError, ValueError):
+        raise InvalidUsage(f"--encoding must be a name such as utf-8, utf-16 or cp1252, got {name}") from None
+
+
+def _delimiter(text: str, file_format: Format | None) -> str:
+    if file_format in ("json", "jsonl"):
+        raise InvalidUsage(f"--delimiter is for CSV; omit it with --format {file_format}")
+    delimiter = DELIMITER_NAMES.get(text.lower(), text)
+    if len(delimiter) != 1 or delimiter in '"\r\n':
+        raise InvalidUsage(f"--delimiter must be tab, or one character other than a quote or a line end, got {text!r}")
+    return delimiter
+
+
+def _per_second(text: str) -> float:
+    try:
+        messages, seconds = parse_rate(text) if "/" in text else (float(text), 1.0)
+    except ValueError:
+        raise typer.BadParameter("must be a number; a rate such as 100/m also works", param_hint="'--rate'") from None
+    if not messages >= 0.01:
+        raise typer.BadParameter("must be at least 0.01", param_hint="'--rate'")
+    return messages / seconds
+
+
+def _payload(text: str | None, encoding: str | None) -> bytes:
     """Return the payload as it was given, after a check that it is JSON."""
     if text is None:
         raise InvalidUsage("PAYLOAD is missing after GROUP")
-    raw = sys.stdin.buffer.read() if text == STDIN else text.encode()
+    raw = _read_stdin(encoding) if text == STDIN else text.encode(errors="surrogateescape")
     try:
-        orjson.loads(raw)
-    except ValueError:
-        raise InvalidUsage("the payload must be JSON; a text needs double quotes inside, as in '\"hello\"'") from None
+        load_json(raw)
+    except ValueError as error:
+        cause = "a text needs double quotes inside, as in '\"hello\"'"
+        if isinstance(error, JSONDecodeError) and raw.lstrip().startswith((b"{", b"[", b'"', b"NaN")):
+            cause = describe_json_error(error, raw, 1)
+        raise InvalidUsage(f"the payload must be JSON; {cause}") from None
     return raw.strip()
+
+
+def _read_stdin(encoding: str | None) -> bytes:
+    data = bytearray()
+    for block in Source(None, encoding).blocks():
+        data += block
+        if len(data) > MAX_RECORD:
+            raise CommandError(f"{TOO_LARGE}; to publish many, omit GROUP")
+    return bytes(data)
 
 
 def _headers(options: list[str] | None) -> dict[str, Header] | None:

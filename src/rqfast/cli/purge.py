@@ -7,11 +7,11 @@ from typing import Annotated, Any
 import typer
 
 from ..text import count
+from ..transport.operator_api import OperatorApi
 from ..transport.sync import Transport
 from .console import print_result
 from .database import name_of, open_queue
 from .exit_codes import InvalidUsage
-from .groups import PAGE, find_group
 from .options import Json, Queue, Url, Yes
 from .progress import progress_of
 from .text import all_of, confirm_or_exit, describe_target
@@ -42,19 +42,20 @@ def purge(
         raise InvalidUsage("--history needs GROUP; `rqfast history --keep off` deletes the whole history")
     with open_queue(url, queue) as transport:
         queue = name_of(transport)
-        confirmed = confirm_or_exit(lambda: _question(transport, group, queue, history), yes)
+        up_to = OperatorApi(transport).last_seq()
+        confirmed = confirm_or_exit(lambda: _question(transport, group, queue, history, up_to), yes)
         with progress_of("Deleting", "message", lambda: transport.stats().messages, "still in the queue"):
-            deleted = transport.purge(group, everything=group is None, history=history) if confirmed else 0
+            deleted = transport.purge(group, everything=group is None, history=history, up_to=up_to) if confirmed else 0
     print_result(json, {"purged": deleted, "queue": queue or ""}, f"Deleted {count(deleted, 'message')}.")
 
 
-def _question(transport: Transport[Any], group: str | None, queue: str | None, history: bool) -> str:
+def _question(transport: Transport[Any], group: str | None, queue: str | None, history: bool, up_to: int) -> str:
     if group is None:
         stats = transport.stats()
         number, is_running = stats.messages, stats.running > 0
     else:
-        info = find_group(transport, group)
-        number = info.depth if info is not None else len(transport.peek(group, PAGE))
+        api = OperatorApi(transport)
+        info, number = api.group(group), api.count_messages([group], up_to)
         is_running = info is not None and info.worker_id is not None
     if history:
         return f"Permanently delete {all_of(number, 'message')} and the history of {describe_target(group, queue)}?"

@@ -15,6 +15,7 @@ from .console import Column, print_list, print_result
 from .database import open_queue, resolve_database
 from .exit_codes import InvalidUsage
 from .options import Json, Url, Yes
+from .queue_stats import read_stats
 from .text import confirm_or_exit
 
 COUNTS = ("messages", "groups", "ready", "running", "retrying", "dead")
@@ -39,7 +40,7 @@ def queues(
     else:
         with open_queue(url, name) as transport:
             confirm_or_exit(lambda: _question(name, transport.stats()), yes)
-        asyncio.run(drop_queue(*resolve_database(url), name))
+        asyncio.run(drop_queue(resolve_database(url), name))
         print_result(json, {"dropped": name}, f"Dropped {describe_queue(name)}.")
 
 
@@ -50,10 +51,8 @@ def _question(name: str, stats: Stats) -> str:
 
 
 def _list(url: str | None, json: bool) -> None:
-    found: dict[str, Stats] = {}
-    for name in asyncio.run(read_schema(*resolve_database(url))).queues:
-        with open_queue(url, name) as transport:
-            found[name] = transport.stats()
+    versions = asyncio.run(read_schema(resolve_database(url))).queues
+    found = {name: read_stats(url, name, versions) for name in versions}
 
     def count_column(state: str) -> Column:
         return Column(state, lambda name: f"{getattr(found[name], state):,}", right=True)

@@ -9,8 +9,9 @@ from typing import Annotated, TypeAlias
 import typer
 
 from ..backends.schema_admin import DatabaseSchema, check_schema, finish_migration, read_schema
-from ..sql.migrations import SCHEMA_VERSION
-from ..sql.names import TRIGGERS, is_shared
+from ..sql.migrations import needs_upgrade
+from ..sql.names import is_shared
+from ..sql.objects import LEGACY_TRIGGERS
 from ..text import count, describe_queue
 from ..transport.connect import connect
 from .console import json_line, print_facts, print_result, print_text, redact_url
@@ -35,15 +36,15 @@ def show_schema(url: Url = None, queue: Queue = None, json: Json = False) -> Non
 
     Old workers are those of harel and its plain transport. Use --queue prefix:harel for the tables of harel.
     """
-    where, is_rqlite = resolve_database(url)
-    found = asyncio.run(read_schema(where, is_rqlite, queue))
+    where = resolve_database(url)
+    found = asyncio.run(read_schema(where, queue))
     if json:
-        json_line({"database": redact_url(where)} | asdict(found))
+        json_line({"database": redact_url(where.url)} | asdict(found))
         return
     queues = ", ".join(f"{name or '(default)'} (version {version})" for name, version in found.queues.items())
-    rows = {"database": redact_url(where), "queues": queues or "none"}
+    rows = {"database": redact_url(where.url), "queues": queues or "none"}
     if (queue or "") in found.queues and is_shared(queue or None):
-        rows["old workers"] = _old_workers(found, is_rqlite)
+        rows["old workers"] = _old_workers(found, where.is_rqlite)
     elif found.plain:
         rows["plain tables"] = "not upgraded yet; to use them, run `rqfast schema upgrade`"
     print_facts(rows)
@@ -53,9 +54,9 @@ def _old_workers(found: DatabaseSchema, is_rqlite: bool) -> str:
     """Tell whether old workers can use the queue."""
     if not found.triggers:
         return "not allowed"
-    if len(found.triggers) < len(TRIGGERS):
-        missing = len(TRIGGERS) - len(found.triggers)
-        return f"not safe, {missing} of {len(TRIGGERS)} triggers are missing; stop them and run `rqfast schema finish`"
+    if len(found.triggers) < len(LEGACY_TRIGGERS):
+        missing = f"{len(LEGACY_TRIGGERS) - len(found.triggers)} of {len(LEGACY_TRIGGERS)}"
+        return f"not safe, {missing} triggers are missing; stop them and run `rqfast schema finish`"
     if not is_rqlite:
         return "allowed to publish, but not to claim"
     return f"allowed, they are running {count(found.old_leases, 'message')}"
@@ -63,12 +64,12 @@ def _old_workers(found: DatabaseSchema, is_rqlite: bool) -> str:
 
 @schema.command("check")
 def check_tables(url: Url = None, queue: OneQueue = None, json: Json = False) -> None:
-    """Check that all tables, indexes and views exist and have the right version.
+    """Check that all tables, indexes, views and triggers of the stored version exist.
 
     To check the data in them, use `rqfast verify`.
     """
-    where, is_rqlite = resolve_database(url)
-    problems = asyncio.run(check_schema(where, is_rqlite, queue))
+    where = resolve_database(url)
+    problems = asyncio.run(check_schema(where, queue))
     for name, faults in problems.items():
         title = describe_queue(name)
         text = f"{title[0].upper()}{title[1:]}: {'; '.join(faults) or 'complete'}."
@@ -78,7 +79,7 @@ def check_tables(url: Url = None, queue: OneQueue = None, json: Json = False) ->
     if any(problems.values()):
         if not json:
             command = suggest_command(queue, "verify", "--repair")
-            print_text(f"To recreate indexes and views: {command}. Missing tables must come from a backup.")
+            print_text(f"To recreate indexes, views and triggers: {command}. Missing tables must come from a backup.")
         raise typer.Exit(FAILED)
 
 
@@ -90,11 +91,11 @@ def upgrade_schema(url: Url = None, json: Json = False) -> None:
 
     This also happens when a program opens a queue. It is safe to run the command again.
     """
-    where, is_rqlite = resolve_database(url)
-    found = asyncio.run(read_schema(where, is_rqlite))
-    queues = [name for name, version in found.queues.items() if version < SCHEMA_VERSION] + [""] * found.plain
+    where = resolve_database(url)
+    found = asyncio.run(read_schema(where))
+    queues = [name for name in found.queues if needs_upgrade(found.version(name))] + [""] * found.plain
     for name in queues:
-        connect(where, queue=name or None).close()
+        connect(where.url, queue=name or None).close()
     text = "Nothing to do: there are no tables to upgrade."
     if queues:
         text = f"Upgraded the tables of {', '.join(map(describe_queue, queues))}."
@@ -108,8 +109,8 @@ def finish_schema(url: Url = None, queue: Queue = None, json: Json = False) -> N
     This removes the triggers that let old workers use the queue safely. It cannot be undone. It is safe to run the
     command again.
     """
-    where, is_rqlite = resolve_database(url)
-    found = asyncio.run(finish_migration(where, is_rqlite, queue))
+    where = resolve_database(url)
+    found = asyncio.run(finish_migration(where, queue))
     text = "Nothing to do: old workers cannot use this queue."
     if found.triggers:
         text = "Done. Old workers must not use this queue any more."

@@ -23,7 +23,7 @@ from ..text import count
 from .console import make_console, print_facts, print_text, redact_url
 from .database import resolve_database, temporary_database
 from .exit_codes import FAILED, INTERRUPTED, OK, USAGE
-from .options import Url, UrlFirst
+from .options import Url, UrlFirst, duration_option
 
 MAX_VIOLATIONS = 12
 LINE_SECONDS = 10.0
@@ -86,15 +86,15 @@ def soak(
     report: Annotated[Path | None, typer.Option(help="Folder for an HTML report.")] = None,
     queue: Annotated[str | None, typer.Option(help="Name of a new queue. Defaults to a random name.")] = None,
     keep: Annotated[bool, typer.Option("--keep", help="Keep the queue and the journals.")] = False,
-    kill_every: Annotated[float, typer.Option(min=0, help="Average seconds between two kills, 0 for none.")] = 5.0,
-    visibility: Annotated[float, typer.Option(min=0.5, help="Duration of most leases in seconds.")] = 5.0,
-    timeout: Annotated[float, typer.Option(min=0.5, help="Timeout of each call in seconds.")] = 10.0,
+    kill_every: Annotated[float, duration_option(min=0, help="Average seconds between two kills, 0 for none.")] = 5.0,
+    visibility: Annotated[float, duration_option(min=0.5, help="Duration of most leases in seconds.")] = 5.0,
+    timeout: Annotated[float, duration_option(min=0.5, help="Timeout of each call in seconds.")] = 10.0,
     batch: Annotated[int, typer.Option(min=1, help="Maximum number of messages per publish.")] = 100,
     backlog: Annotated[
         int, typer.Option(min=1, help="Pause the publishers while more messages than this wait.")
     ] = 2000,
     drain: Annotated[
-        float, typer.Option(min=1, help="At the end, give up if the queue does not change for this many seconds.")
+        float, duration_option(min=1, help="At the end, give up if the queue does not change for this many seconds.")
     ] = 60.0,
     faults: Annotated[
         Path | None, typer.Option(help="File with the faults that you cause: JSON lines with time, kind and node.")
@@ -115,11 +115,14 @@ def soak(
     need_unknown: Annotated[int, typer.Option(help="Require at least N calls with an unknown result.")] = 0,
     need_lost_replies: Annotated[int, typer.Option(help="Require at least N lost replies in --faults.")] = 0,
     need_faults: Annotated[int, typer.Option(help="Require at least N faults of each kind in --faults.")] = 0,
+    fork_every: Annotated[
+        float, duration_option(min=0, help="Seconds between two forks of a client, 0 for none.")
+    ] = 2.0,
 ) -> None:
     """Put load on a new queue, kill some of the processes, and check that no message was lost or out of order."""
-    location, is_rqlite = resolve_database(database or url)
+    location = resolve_database(database or url)
     plan = Plan(
-        url=location,
+        url=location.url,
         queue=queue or new_queue_name("soak"),
         folder=Path(tempfile.mkdtemp(prefix="rqfast-soak-")),
         minutes=minutes,
@@ -129,6 +132,7 @@ def soak(
         groups=groups,
         visibility=visibility,
         kill_every=kill_every,
+        fork_every=fork_every,
         batch=batch,
         backlog=backlog,
         timeout=timeout,
@@ -148,7 +152,7 @@ def soak(
     }
     progress = SoakProgress()
     print_text(introduction(plan))
-    with nullcontext() if keep else temporary_database(location, is_rqlite):
+    with nullcontext() if keep else temporary_database(location):
         run_plan(plan, progress, lambda result: show_result(result, needs, report), keep=keep)
 
 

@@ -7,8 +7,8 @@ from dataclasses import asdict
 from ..observe.metrics import count_by_state
 from ..text import age, count
 from .console import json_line, print_facts
-from .database import open_queue
 from .options import Json, Queue, Url
+from .queue_stats import read_stats
 
 
 def stats(url: Url = None, queue: Queue = None, json: Json = False) -> None:
@@ -18,8 +18,7 @@ def stats(url: Url = None, queue: Queue = None, json: Json = False) -> None:
     now, so at most one per group. "waiting" counts messages behind another message of their group, and those in paused
     groups.
     """
-    with open_queue(url, queue) as transport:
-        found = transport.stats()
+    found = read_stats(url, queue)
     if json:
         json_line(asdict(found))
         return
@@ -28,7 +27,7 @@ def stats(url: Url = None, queue: Queue = None, json: Json = False) -> None:
         "messages": f"{found.messages:,} in {count(found.groups, 'group')}",
         "ready": _with_age(found.ready, found.oldest_ready_age),
         "running": _with_age(found.running, found.oldest_running_age),
-        "retrying": f"{found.retrying:,}",
+        "retrying": f"{found.retrying:,}" + (f", of which {found.sleeping:,} sleeping" if found.sleeping else ""),
         "delayed": f"{found.delayed:,}",
         "waiting": f"{waiting:,} behind another message, or paused" if waiting else "0",
         "paused": "the whole queue" if found.queue_paused else count(found.paused, "group"),

@@ -7,17 +7,16 @@ import os
 import random
 import signal
 import socket
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import islice
 from pathlib import Path
 from types import FrameType
 
 from .exit_codes import FAILED, OK, USAGE
+from .supervised import Child
 
 log = logging.getLogger("rqfast.work")
 
@@ -30,6 +29,10 @@ INITIAL_DELAY, MAX_DELAY = 0.5, 30.0
 HEALTHY_AFTER = 30.0
 # The exit code of a supervised process whose start-up hook failed.
 START_FAILED = 10
+# The exit code of a supervised process whose own code called `worker.stop()`. It is not replaced.
+FINISHED = 11
+# The exit codes after a request to stop. A process that is still starting dies of the signal.
+STOPPED = (OK, FINISHED, -signal.SIGTERM, -signal.SIGINT, 128 + signal.SIGINT)
 # If every process fails this often in a row to start, the supervisor gives up.
 MAX_FAILED_STARTS = 3
 
@@ -71,7 +74,7 @@ class ProcessSlot:
 
     def __init__(self, number: int) -> None:
         self.number = number
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Child | None = None
         self.started_at = 0.0
         self.restart_at = 0.0
         self.is_finished = False
@@ -102,7 +105,8 @@ class Supervisor:
     def __init__(
         self, arguments: Sequence[str], count: int, sources: SourceWatcher | None, has_metrics: bool = False
     ) -> None:
-        self._command = [sys.executable, "-m", "rqfast.cli", "work", *arguments, "--supervised"]
+        self._arguments = arguments
+        self._hub: str | None = None
         self._slots = [ProcessSlot(number) for number in range(1, count + 1)]
         self._sources = sources
         self._has_metrics = has_metrics
@@ -110,8 +114,13 @@ class Supervisor:
         self._exit_code = OK
         self._check_sources_at = 0.0
 
-    def run(self) -> int:
-        """Run until a signal comes or all processes have finished. Return the exit code."""
+    def run(self, hub: str | None = None) -> int:
+        """Run until a signal comes or all processes have finished. Return the exit code.
+
+        Args:
+            hub: The address of a hub for the workers.
+        """
+        self._hub = hub
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, self._request_stop)
         while not self._stops and not all(slot.is_finished for slot in self._slots):
@@ -145,30 +154,27 @@ class Supervisor:
 
     def _start(self, slot: ProcessSlot, now: float) -> None:
         slot.started_at = now
-        command = self._command
-        if self._has_metrics:
-            slot.metrics_port = _free_port()
-            command = [*command, "--metrics-port", str(slot.metrics_port)]
-        # A session of its own, so that Ctrl-C reaches only the supervisor.
-        flags = getattr(subprocess, "CREATE_NEW_PROCESS_GROUP", 0)
+        arguments = self._arguments
         try:
-            slot.process = subprocess.Popen(
-                command, stdin=subprocess.PIPE, start_new_session=sys.platform != "win32", creationflags=flags
-            )
+            if self._has_metrics:
+                slot.metrics_port = _free_port()
+                arguments = [*arguments, "--metrics-port", str(slot.metrics_port)]
+            slot.process = Child(arguments, self._hub)
         except OSError as error:  # The machine has no memory, files or processes left. The others go on.
             delay = slot.schedule_restart(now)
             log.warning("cannot start process %d (%s), retrying in %.1f s", slot.number, error, delay)
             return
         log.info("started process %d of %d, pid %d", slot.number, len(self._slots), slot.process.pid)
 
-    def _check(self, slot: ProcessSlot, process: subprocess.Popen[bytes], now: float) -> None:
+    def _check(self, slot: ProcessSlot, process: Child, now: float) -> None:
         """If the process has exited, decide whether to restart it."""
         code = process.poll()
         if code != START_FAILED and (code is not None or now - slot.started_at >= HEALTHY_AFTER):
             slot.failed_starts = 0
         if code is None:
             return
-        if code == OK:
+        process.close()
+        if code == FINISHED:
             slot.process, slot.is_finished = None, True
             log.info("process %d has finished", slot.number)
         elif code == USAGE or (code == START_FAILED and self._all_fail_to_start(slot)):
@@ -184,8 +190,10 @@ class Supervisor:
 
     def _release_leases(self, pid: int) -> None:
         """End the leases of a process that died. A new process does this, because it can import the user's module."""
-        with suppress(OSError):  # The machine has no memory or processes left. The leases expire by themselves.
-            subprocess.run([*self._command, "--release-leases-of", str(pid)], check=False)
+        arguments = [*self._arguments, "--release-leases-of", str(pid)]
+        # If the machine has no memory or processes left, the leases expire by themselves.
+        with suppress(OSError), closing(Child(arguments, None)) as process:
+            process.wait()
 
     def _all_fail_to_start(self, failed: ProcessSlot) -> bool:
         """Count a failed start. Return True if no process is able to start."""
@@ -206,10 +214,14 @@ class Supervisor:
             if sent < max(1, self._stops):
                 sent += 1
                 for process in running:
-                    if process.poll() is None:
-                        _stop(process, kill=sent > 2)
+                    if sent > 2:
+                        process.kill()
+                    else:
+                        process.ask_to_stop()
             time.sleep(POLL_INTERVAL / 4)
-        failed = [process for process in running if process.returncode not in (OK, -signal.SIGTERM)]
+        for process in running:
+            process.close()
+        failed = [process for process in running if process.returncode not in STOPPED]
         for process in failed:
             log.warning("pid %d %s while stopping", process.pid, _describe_exit(process.returncode))
         if failed and self._stops:
@@ -222,29 +234,7 @@ def _free_port() -> int:
         return port
 
 
-def _stop(process: subprocess.Popen[bytes], *, kill: bool) -> None:
-    if kill:
-        process.kill()
-    elif sys.platform == "win32":
-        assert process.stdin is not None
-        process.stdin.close()
-    else:
-        process.terminate()
-
-
 def _describe_exit(code: int) -> str:
+    if code == OK:
+        return "was stopped"
     return f"was killed (signal {-code})" if code < 0 else f"failed (exit code {code})"
-
-
-def stop_with_parent() -> None:
-    """Stop this process when the supervisor is gone, which closes stdin."""
-
-    file = sys.stdin.fileno()
-
-    def wait() -> None:
-        while os.read(file, 1):  # Not `sys.stdin.read`, whose lock would be held when the interpreter exits.
-            pass
-        # Not `worker.stop()`, which does nothing before the worker has started.
-        signal.raise_signal(signal.SIGTERM)
-
-    threading.Thread(target=wait, daemon=True).start()

@@ -20,7 +20,7 @@ from .console import json_line, make_console, print_error, redact_url
 from .database import name_of, open_queue, resolve_database
 from .dead import redriven
 from .exit_codes import InvalidUsage
-from .options import Json, Queue, Url
+from .options import Json, Queue, Url, duration_option
 from .resume import resume_target
 from .terminal import DOWN, ENTER, ESCAPE, UP, Keys
 from .text import describe_error, suggest_command
@@ -35,7 +35,7 @@ KEY_TIMEOUT = 0.25
 def top(
     url: Url = None,
     queue: Queue = None,
-    every: Annotated[float, typer.Option(min=0.1, help="Seconds between two updates.")] = 1.0,
+    every: Annotated[float, duration_option(min=0.1, help="Seconds between two updates.")] = 1.0,
     times: Annotated[int | None, typer.Option(min=1, help="Number of updates. Only with --json.")] = None,
     json: Json = False,
 ) -> None:
@@ -55,7 +55,7 @@ def top(
             if json:
                 _print_json(poller, times)
             else:
-                title = f"{describe_queue(queue)} on {redact_url(resolve_database(url)[0])}"
+                title = f"{describe_queue(queue)} on {redact_url(resolve_database(url).url)}"
                 _Screen(transport, poller, View(title)).run()
         except KeyboardInterrupt:
             return
@@ -186,6 +186,8 @@ class _Screen:
         question, action = actions[key]
         if key == "l" and any(one.group_id == group and one.state == "running" for one in self._poller.data.groups):
             self._answers = {"y": lambda: f"{_pause(transport, group, target)} {action()}", "n": action}
+        elif key == "l" and any(one.group_id == group and one.sleeping for one in self._poller.data.groups):
+            question, self._answers = f"End the sleep of {target}?", {"y": action}
         elif key == "d" or group is None:
             self._answers = {"y": action}
         else:

@@ -84,7 +84,7 @@ class TopPoller:
         now: Callable[[], float] = time.monotonic,
     ) -> None:
         self._transport = transport
-        self._where, self._is_rqlite = resolve_database(url)
+        self._where = resolve_database(url)
         self._queue = queue or None
         self._every = every
         self.now = now
@@ -127,7 +127,7 @@ class TopPoller:
         except Exception as error:  # Show any error. The next update may work again.
             text = describe_error(error)
             self.data = replace(before, error=text, nodes_error=text)
-            if self._is_rqlite and isinstance(error, Unavailable):
+            if self._where.is_rqlite and isinstance(error, Unavailable):
                 with suppress(RqfastError):
                     cluster = self._read_cluster()
                     self.data = replace(self.data, nodes=cluster.nodes, nodes_error=cluster.error)
@@ -151,4 +151,4 @@ class TopPoller:
         )
 
     def _read_cluster(self) -> ClusterState:
-        return read_cluster(self._where, self._is_rqlite, self._queue, self.data.nodes)
+        return read_cluster(self._where, self._queue, self.data.nodes)

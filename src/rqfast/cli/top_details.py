@@ -8,6 +8,7 @@ from typing import Any, TypeAlias
 from rich.console import Group, RenderableType
 from rich.rule import Rule
 
+from ..error_kinds import headline
 from ..messages import GroupInfo
 from ..text import brief, escape_control_characters
 from ..transport.sync import Transport
@@ -32,7 +33,7 @@ def first_message(transport: Transport[Any], group: GroupInfo) -> Details:
             "due (UTC)": brief(message.due_at),
             "key": message.key or "",
             "headers": ", ".join(f"{name}: {value}" for name, value in message.headers.items()),
-            "last error": (message.error or "").strip().rpartition("\n")[2],
+            "last error": headline(message.error),
             "payload": message.raw,
         }
     title = f"first message of group {escape_control_characters(group.group_id)}"
@@ -41,6 +42,6 @@ def first_message(transport: Transport[Any], group: GroupInfo) -> Details:
 
 
 def dead_letters(transport: Transport[Any]) -> Details:
-    rows = [row_of(COLUMNS, letter) for letter in transport.dead_letters(limit=MAX_DEAD_LETTERS)]
+    rows = [row_of(COLUMNS, letter) for letter in transport.dead_letters(limit=MAX_DEAD_LETTERS, newest_first=True)]
     title = Rule("dead letters. For all details: rqfast dead show ID", style="dim", align="left")
     return lambda width: Group(title, make_table(COLUMNS, rows, width))

@@ -13,7 +13,8 @@ from rich.table import Table
 from rich.text import Text
 
 from ..messages import GroupInfo, Stats
-from ..text import MINUTE, age, escape_control_characters
+from ..old_forms import current_state
+from ..text import MINUTE, age, amount, escape_control_characters
 from ..verify.report import NodeState
 from .console import Column, ellipsize_middle, make_table, row_of
 from .groups import COLUMNS
@@ -135,7 +136,7 @@ def _numbers(data: Snapshot, stats: Stats, width: int, shows_dead: bool) -> Tabl
         ("messages", stats.messages, f"in {stats.groups:,} groups", ""),
         ("ready", stats.ready, _oldest(stats.oldest_ready_age), ""),
         ("running", stats.running, _oldest(stats.oldest_running_age), ""),
-        ("retrying", stats.retrying, "", ""),
+        ("retrying", stats.retrying, f"{stats.sleeping:,} sleeping" if stats.sleeping else "", ""),
         ("delayed", stats.delayed, "", ""),
         ("paused groups", stats.paused, "the queue is paused" if stats.queue_paused else "", "magenta"),
         ("dead", stats.dead, "press enter" if stats.dead and shows_dead else "", "bold red"),
@@ -145,7 +146,7 @@ def _numbers(data: Snapshot, stats: Stats, width: int, shows_dead: bool) -> Tabl
     room = min(30, width - NUMBERS_WIDTH)
     for n, name in enumerate(("published", "done")):
         values = [pair[n] for pair in data.history]
-        rate = f"{values[-1]:,.0f}/s" if values else "…"
+        rate = f"{amount(values[-1])}/s" if values else "…"
         bars = sparkline(values, room if room > 0 else width // 3)
         row: list[str | Text] = [name, Text(rate, "bold cyan"), Text(bars, "cyan")]
         if room > 0:
@@ -200,7 +201,7 @@ def _groups(groups: Sequence[GroupInfo], view: View, lines: int, width: int) -> 
         is_selected = group.group_id == view.selected
         name, *others, blocked = row_of(COLUMNS, group)
         row = (f"{'>' if is_selected else ' '} {name}", *others[:4], blocked)
-        style = "reverse" if is_selected else STYLES.get(group.state, "")
+        style = "reverse" if is_selected else STYLES.get(current_state(group.state), "")
         rows.append([Text(cell, style if is_selected or n == 1 else "") for n, cell in enumerate(row)])
     shown = len(columns) if width >= ALL_COLUMNS_WIDTH else FIRST_COLUMNS
     return make_table(columns[:shown], [row[:shown] for row in rows], width)

@@ -15,7 +15,7 @@ from ..verify.run import verify as run_checks
 from .console import Column, json_line, print_table, print_text, row_of
 from .database import resolve_database
 from .exit_codes import CommandError
-from .options import Json, Url, UrlFirst
+from .options import Json, Url, UrlFirst, duration_option
 from .schema import OneQueue
 from .text import describe_error
 
@@ -41,7 +41,7 @@ def verify(
     repair: Annotated[
         bool, typer.Option("--repair", help="Rebuild indexes, views and group data that are wrong.")
     ] = False,
-    wait: Annotated[float, typer.Option(min=0, help="Seconds to wait for the leader and for slow nodes.")] = 10.0,
+    wait: Annotated[float, duration_option(min=0, help="Seconds to wait for the leader and for slow nodes.")] = 10.0,
     json: Json = False,
 ) -> None:
     """Check the data of all queues, and whether all nodes of a cluster hold the same rows.
@@ -49,12 +49,12 @@ def verify(
     --repair never changes messages.
     """
     try:
-        where, is_rqlite = resolve_database(database or url)
-        report = asyncio.run(run_checks(where, is_rqlite, queue=queue, repair=repair, wait=wait))
+        where = resolve_database(database or url)
+        report = asyncio.run(run_checks(where, queue=queue, repair=repair, wait=wait))
     except (RqfastError, OSError) as error:
         raise CommandError(describe_error(error), UNKNOWN) from error
     if json:
-        json_line({"result": RESULT_NAMES[report.status], **asdict(report)})
+        json_line({"result": RESULT_NAMES[report.status], **asdict(report), "mended": report.repaired})
     else:
         _show(report)
     raise typer.Exit(report.status)

@@ -44,9 +44,9 @@ def web(
         from ..web.app import app
         from ..web.security import Password, allow_all
     except ModuleNotFoundError as error:
-        raise ConfigError("the web page needs more packages: pip install 'rqfast[web]'") from error
-    where, is_rqlite = resolve_database(database or url)
-    queue = only_queue(where, is_rqlite) if queue is None else queue
+        raise ConfigError("the web page needs more packages: pip install '.[web]' in rqfast's clone") from error
+    where = resolve_database(database or url)
+    queue = only_queue(where) if queue is None else queue
     auth = os.environ.get(AUTH_VARIABLE, "")
     if auth and not all(auth.partition(":")):
         raise ConfigError(f"{AUTH_VARIABLE} must be user:password")
@@ -55,7 +55,7 @@ def web(
     # A site can point its own name at this computer, but it cannot use the name of another one or an address.
     names = {*LOOPBACK, *(one.lower() for one in (host, *(name or ())))} | ({"*"} if host not in LOOPBACK else set())
     allow = Password(auth) if auth else allow_all
-    application = app(where, queue=queue, write=write, payload=payload, allow=allow, hosts=names)
+    application = app(where.url, queue=queue, write=write, payload=payload, allow=allow, hosts=names)
     log_to_stderr("info")
     logging.getLogger("uvicorn").setLevel(logging.WARNING)
     config = uvicorn.Config(application, host, port, log_config=None, access_log=False, server_header=False)

@@ -7,15 +7,18 @@ import os
 import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import asdict
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
+from .. import old_forms
+from ..backends.hub.address import HUB_VARIABLE
 from ..database_url import URL_VARIABLE, parse_database_url
 from ..errors import ConfigError, QueueMissing
 from ..transport.connect import connect
+from ..transport.user_sql import Database
 from ..worker.outcomes import Counts
-from ..worker.user_sql import Database
 from ..worker.worker import Worker
 from .console import json_line, print_text
 from .database import ADVICE_OR_CREATE, only_queue
@@ -26,7 +29,8 @@ from .loading import load_object
 from .log import Level, log_to_stderr
 from .metrics import MetricsPort, serve_metrics
 from .options import QUEUE_VARIABLE, Create, Json
-from .supervisor import START_FAILED, SourceWatcher, Supervisor, stop_with_parent
+from .supervised import Parent
+from .supervisor import FINISHED, START_FAILED, SourceWatcher, Supervisor
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
@@ -70,14 +74,15 @@ def work(
     if processes > 1 or reload:
         arguments = [target, *(["--url", url] if url else []), *(["--queue", queue] if queue else [])]
         arguments += [*(["--create"] if create else []), *(["--debug"] if "--debug" in sys.argv else [])]
-        arguments += ["--log-level", log_level]
+        arguments += ["--log-level", log_level, *(["--json"] if json else [])]
         supervisor = Supervisor(arguments, processes, SourceWatcher() if reload else None, metrics_port is not None)
         if metrics_port is not None:
             serve_metrics(metrics_port, lambda: _registry_of_processes(supervisor))
-        with hub_for_processes(url or os.environ.get(URL_VARIABLE), processes):
-            raise typer.Exit(supervisor.run())
+        with hub_for_processes(url or os.environ.get(URL_VARIABLE), processes, log_level) as hub:
+            raise typer.Exit(supervisor.run(hub))
+    parent = Parent() if supervised else None
     worker = load(target)
-    if queue is None and worker.options["queue"] is None:
+    if queue is None and worker.options["queue"] is None and not old_forms.ENABLED:
         queue = os.environ.get(QUEUE_VARIABLE)
     worker.use(url or None, queue=queue or None, create=create)
     if release_leases_of is not None:
@@ -85,14 +90,20 @@ def work(
         return
     if metrics_port is not None:
         serve_metrics(metrics_port, lambda: _registry_of_worker(worker))
-    if supervised:
-        stop_with_parent()
+    if parent is not None:
+        _follow(parent, worker)
     code = START_FAILED if supervised else FAILED
     worker.startup_hooks[:] = [_exit_on_error(hook, worker.name, code) for hook in worker.startup_hooks]
     try:
         counts = _on_its_queue(worker, queue, worker.run)
     except QueueMissing as error:
         raise InvalidUsage(f"{error}; {ADVICE_OR_CREATE}") from error
+    _report(counts, worker, json, supervised)
+    if parent is not None and parent.is_linked and not parent.was_signalled:
+        raise typer.Exit(FINISHED)
+
+
+def _report(counts: Counts, worker: Worker, json: bool, supervised: bool) -> None:
     if json:
         json_line(asdict(counts))
     elif supervised:
@@ -101,12 +112,19 @@ def work(
         print_text(summary(counts, worker.connected))
 
 
+def _follow(parent: Parent, worker: Worker) -> None:
+    """Let a worker stop with its supervisor, and use the supervisor's hub unless the user's code names another."""
+    worker._on_signal = partial(parent.on_signal, worker._on_signal)  # type: ignore[method-assign]
+    if parent.hub and worker.options.get("hub") is None and HUB_VARIABLE not in os.environ:
+        worker._options["hub"] = parent.hub
+
+
 def _on_its_queue(worker: Worker, queue: str | None, run: Callable[[], T]) -> T:
     """Call `run`. If nobody named a queue, and there is no default queue, the worker uses the only one."""
     try:
         return run()
     except QueueMissing:
-        only = only_queue(*parse_database_url(worker._url_or_transport)) if queue is None else None
+        only = only_queue(parse_database_url(worker._url_or_transport)) if queue is None else None
         if only is None or worker.options["queue"] is not None:
             raise
     worker.use(queue=only)

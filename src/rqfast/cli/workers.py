@@ -5,8 +5,9 @@ from __future__ import annotations
 import time
 from dataclasses import asdict
 
-from ..text import age, brief
-from .console import Column, print_list
+from ..text import age, brief, count
+from ..transport.operator_api import OperatorApi, Unserved
+from .console import Column, print_list, print_text
 from .database import open_queue
 from .options import Json, Queue, Url
 
@@ -23,7 +24,11 @@ COLUMNS = (
         right=True,
         narrow="drop",
     ),
-    Column("serves", lambda worker: ", ".join(worker.serves), narrow="fold"),
+    Column(
+        "serves",
+        lambda worker: ", ".join([*worker.serves, *(f"OVERDUE {one}" for one in worker.overdue)]),
+        narrow="fold",
+    ),
 )
 
 
@@ -35,4 +40,8 @@ def workers(url: Url = None, queue: Queue = None, json: Json = False) -> None:
     """
     with open_queue(url, queue) as transport:
         found = transport.workers()
+        unserved = Unserved() if json else OperatorApi(transport).unserved()
     print_list(json, found, asdict, COLUMNS, empty="No worker serves this queue.", limit=len(found) + 1)
+    if unserved.count:
+        names = ", ".join(map(repr, unserved.examples)) + (", …" if unserved.count > len(unserved.examples) else "")
+        print_text(f"No live subscription matches {count(unserved.count, 'ready group')}: {names}")

@@ -12,6 +12,7 @@ import logging
 import math
 import os
 import time
+import weakref
 from asyncio import Future
 from collections.abc import Callable, Coroutine, Sequence
 from copy import copy
@@ -23,6 +24,7 @@ from .._core import (
     Batcher,
     Claim,
     ClaimFuture,
+    FutureFactory,
     Lease,
     Operation,
     Publish,
@@ -36,9 +38,9 @@ from .._core import (
     unclaim,
 )
 from ..backends.base import Backend, Query, Rows
-from ..call_future import CallFuture, TaskFuture, cancel_tasks
+from ..call_future import BatchedFuture, CallFuture, TaskFuture, cancel_tasks
 from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable
-from ..options import TransportOptions
+from ..options import TransportOptions, default_worker_id
 from ..sql.migrations import STATISTICS_CLEANUP_INTERVAL
 from . import notify
 from .claim_ahead import ClaimAhead
@@ -62,12 +64,16 @@ R = TypeVar("R")
 class Dispatcher:
     """Runs the operations of one async transport on a backend.
 
+    Args:
+        serves_threads: the callers are other threads, not tasks of the loop.
+
     Attributes:
         is_open: whether the backend is open.
         closed: whether new operations are refused.
     """
 
-    def __init__(self, backend: Backend, options: TransportOptions) -> None:
+    def __init__(self, backend: Backend, options: TransportOptions, *, serves_threads: bool = False) -> None:
+        self._serves_threads = serves_threads
         self.timeout: float = backend.timeout
         self._backend = backend
         self._policy = PollPolicy(options.max_poll)
@@ -81,12 +87,15 @@ class Dispatcher:
             can_claim_now=self._policy.claims_at_once,
             encode=options.encode,
             unclaim=self.unclaim_soon,
+            default_worker_id=default_worker_id,
         )
+        self.new_future: Callable[[], CallFuture[Any]] = self.submitter.new_future
         self.start: Callable[[Operation], None] = self.submitter.start
         self.timers: Timers = Timers(self, backend)
         self.waiting_claims: WaitingClaims = WaitingClaims(self, backend, self._policy)
         self.claim_ahead: ClaimAhead = ClaimAhead(self, options.claim_ahead)
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._loop_pid = 0
         self.is_open: bool = False
         self._opening: asyncio.Task[None] | None = None
         self._in_flight: dict[int, tuple[Batch, asyncio.Task[None]]] = {}
@@ -97,6 +106,9 @@ class Dispatcher:
         self._maintain_at = time.monotonic() + STATISTICS_CLEANUP_INTERVAL
         self.closed: bool = False
         self._stopped = False
+        # The loop would keep the hub's task and socket of a dropped transport.
+        self._finalizer = weakref.finalize(self, backend.hub.close_soon)
+        self._finalizer.atexit = False
 
     # -- submitting operations ------------------------------------------------------------------------------
 
@@ -109,7 +121,8 @@ class Dispatcher:
         """
         loop = asyncio.get_running_loop()
         if self._loop is None:
-            self._loop = loop
+            self._loop, self._loop_pid = loop, os.getpid()
+            self._futures = FutureFactory(BatchedFuture, loop)
         elif self._loop is not loop:
             raise RqfastError(
                 "this transport belongs to the event loop it was first used on; open another one on this loop"
@@ -118,11 +131,9 @@ class Dispatcher:
             raise Closed("this transport was closed")
         return loop
 
-    def _future_factory(self) -> tuple[Callable[..., CallFuture[Any]], dict[str, Any]]:
-        return CallFuture, {"loop": self.check_loop()}
-
-    def new_future(self) -> CallFuture[Any]:
-        return CallFuture(loop=self.check_loop())
+    def _future_factory(self) -> FutureFactory:
+        self.check_loop()
+        return self._futures
 
     def run(self, work: Callable[..., Coroutine[Any, Any, R]], *arguments: Any) -> CallFuture[R]:
         return TaskFuture(self.check_loop().create_task(work(*arguments)))
@@ -291,7 +302,7 @@ class Dispatcher:
         error = task.exception()
         if error is None:
             self.is_open = True
-            self._fill_lanes()
+            self.fill_lanes()
         elif isinstance(error, RqfastError):
             self._reject(self._batcher.drain(), error)
         else:
@@ -308,22 +319,51 @@ class Dispatcher:
 
     def _schedule(self) -> None:
         assert self._loop is not None
-        self._loop.call_soon(self._fill_lanes)
+        self._loop.call_soon(self.fill_lanes)
 
-    def _fill_lanes(self) -> None:
-        """Send a batch over each free lane."""
+    def fill_lanes(self, idle: asyncio.Task[None] | None = None) -> Batch | None:
+        """Send a batch over each free lane. If an `idle` task asks, return the first batch for it to send."""
         self.submitter.allow_wake()
+        if self._stopped and not self._batcher.waiting():
+            return None
         if self._expiry_timer is None and self._loop is not None:
             self._expiry_timer = self._loop.call_later(EXPIRY_INTERVAL, self._expire_operations)
         if not self.is_open:
             self._begin_to_open()
-            return
+            return None
+        first = None
         for lane in range(len(self._backend.lanes)):
-            if lane not in self._in_flight and self._batcher.has_work(lane):
-                batch = self._batcher.next_batch(lane)
-                if batch is not None:
-                    task = asyncio.create_task(self._run_batch(lane, batch), name=f"rqfast: lane {lane}")
-                    self._in_flight[lane] = batch, task
+            if lane in self._in_flight or not self._batcher.has_work(lane):
+                continue
+            batch = self._batcher.next_batch(lane)
+            if batch is None:
+                continue
+            if idle is not None and first is None:
+                first, task = batch, idle
+            else:
+                task = asyncio.create_task(self._send_batches(batch), name="rqfast: lane")
+            self._in_flight[lane] = batch, task
+        return first
+
+    async def _send_batches(self, batch: Batch | None) -> None:
+        """Send this batch and those that follow at once, so that a loop of calls needs only one task."""
+        task = asyncio.current_task()
+        if batch is not None and batch.lane not in self._in_flight:
+            # An eager task starts before `fill_lanes` has recorded it.
+            await asyncio.sleep(0)
+        while batch is not None:
+            await self._run_batch(batch.lane, batch)
+            batch = None  # Claims that nobody takes return their messages when they are freed.
+            if self._serves_threads and not self._batcher.waiting():
+                return
+            # The callers that just got their results run first, so their next calls join those that wait.
+            self.submitter.hold_wake()
+            try:
+                await asyncio.sleep(0)
+            except asyncio.CancelledError:
+                self._schedule()
+                raise
+            batch = self.fill_lanes(task)
 
     async def _run_batch(self, lane: int, batch: Batch) -> None:
         """Send a batch and give its operations their results."""
@@ -340,7 +380,8 @@ class Dispatcher:
                     if lease.remaining():
                         self._batcher.add(unclaim(lease))
             else:
-                summary = self._backend.resolve(batch, reply)
+                with self._futures:
+                    summary = self._backend.resolve(batch, reply)
                 self._after_commit(batch, summary)
         except RqfastError as error:
             if not self._batcher.separate(batch, error):
@@ -358,7 +399,6 @@ class Dispatcher:
         finally:
             self._batcher.finish(batch)
             del self._in_flight[lane]
-        self._fill_lanes()
 
     async def _maintain(self) -> None:
         try:
@@ -393,6 +433,7 @@ class Dispatcher:
         if summary.published_priority is not None and summary.published_priority >= 0:
             self.waiting_claims.on_published(summary.published_priority)
         notify.notify_committed(self._backend.key, batch)
+        self._backend.hub.report_commit(batch)
 
     def _run_in_background(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.ensure_future(work)
@@ -500,11 +541,15 @@ class Dispatcher:
         """Finish what was started, for at most `timeout` seconds, then close the backend."""
         self.closed = True
         self.submitter.shut()
+        if self._loop not in (None, asyncio.get_running_loop()) and self._loop_pid != os.getpid():
+            # After a fork, the calls, leases and sockets belong to the parent.
+            return
         await self.waiting_claims.close()
         await self.claim_ahead.close()
         await self.timers.close()
         await self._drain(time.monotonic() + timeout)
         await self._backend.close()
+        self._finalizer.detach()
 
     async def _drain(self, deadline: float) -> None:
         for read in self._reads:
@@ -521,7 +566,7 @@ class Dispatcher:
             if self._opening is not None:
                 tasks.append(self._opening)
             if not tasks:
-                self._fill_lanes()
+                self.fill_lanes()
                 await asyncio.sleep(0)
                 continue
             await asyncio.wait(tasks, timeout=deadline - time.monotonic(), return_when=asyncio.FIRST_COMPLETED)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import logging
 import math
 import os
 import threading
 import time
+import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine, Hashable, Sequence
 from concurrent import futures
@@ -27,6 +29,8 @@ from .._core import (
     Settlement,
 )
 from ..backends.base import Backend, Query
+from ..backends.clock import QueueClock
+from ..backends.locks import NonReentrantLock
 from ..errors import Closed, RqfastError, Unavailable
 from ..options import TransportOptions
 from ..sql import Statements
@@ -40,6 +44,18 @@ R = TypeVar("R")
 CLOSE_TIMEOUT = 15.0
 
 log: logging.Logger = logging.getLogger("rqfast")
+
+# The threads that are closing dropped transports.
+_ending: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
+
+# The dispatchers of a parent process. Freeing one would remove its sockets from the selector, which the parent shares.
+_inherited: list[Dispatcher] = []
+
+
+@atexit.register
+def _wait_for_dropped() -> None:
+    for thread in list(_ending):
+        thread.join(CLOSE_TIMEOUT)
 
 
 class LoopThread:
@@ -88,6 +104,7 @@ class LoopThread:
                 log.warning("a transport that was dropped could not be closed: %s", error)
             self.loop.stop()
 
+        _ending.add(self._thread)
         with contextlib.suppress(RuntimeError):
             self.loop.call_soon_threadsafe(lambda: asyncio.ensure_future(work()).add_done_callback(stop))
 
@@ -114,19 +131,19 @@ class BlockingLoopDispatcher:
         self.prepare_statement: Callable[[list[Any]], list[Any]] = backend.prepare_statement
         self.key: Hashable = backend.key
         self.name: str = f"{backend.location} queue={options.queue!r}"
+        self.clock: QueueClock = backend.clock
         self.statements: Statements = backend.statements
         self.timeout: float = backend.timeout
         self._closed = False
+        self._reconnecting: dict[int, NonReentrantLock] = {}
         self._connect(backend)
 
     def _connect(self, backend: Backend) -> None:
-        self._pid = os.getpid()
-        self._backend = backend
         self._inbound: deque[tuple[Callable[[Any], None], Any, Sequence[Operation]]] = deque()
         self._results: deque[DeferredResult] = deque()
         self._wake = Wake()
         self._wake.has_begun = True
-        self._dispatcher = Dispatcher(backend, self._options)
+        self._dispatcher = Dispatcher(backend, self._options, serves_threads=True)
         try:
             self._thread = LoopThread()
         except OSError as error:
@@ -137,6 +154,15 @@ class BlockingLoopDispatcher:
             self._thread.run(self._dispatcher.close(), CLOSE_TIMEOUT)
             self._thread.stop()
             raise
+        # Set these last. Until then, other threads of a child wait, and after an error its next call tries again.
+        self._backend = backend
+        self._pid = os.getpid()
+
+    def _reconnect(self) -> None:
+        if self._pid != os.getpid():
+            if not self._dispatcher.closed:
+                _inherited.append(self._dispatcher)
+            self._connect(self._backend.clone())
 
     def now(self) -> float:
         return self._backend.now()
@@ -149,7 +175,7 @@ class BlockingLoopDispatcher:
             raise Closed("this transport was closed")
         if self._pid != os.getpid():
             # After fork there is no loop thread here, and the connections are the parent's.
-            self._connect(self._backend.clone())
+            self._reconnecting.setdefault(os.getpid(), NonReentrantLock()).run(self._reconnect)
         if self._thread.is_current_thread:
             raise RqfastError("a blocking call from rqfast's own loop thread would wait for itself; use another thread")
 
@@ -177,13 +203,18 @@ class BlockingLoopDispatcher:
         except RqfastError as error:
             self._reject_inbound(error)
             return
-        while self._inbound:
-            start, what, calls = self._inbound.popleft()
-            try:
-                start(what)
-            except RqfastError as error:
-                for call in calls:
-                    call.reject(copy(error))
+        # Sending from here saves an iteration of the loop.
+        self._dispatcher.submitter.hold_wake()
+        try:
+            while self._inbound:
+                start, what, calls = self._inbound.popleft()
+                try:
+                    start(what)
+                except RqfastError as error:
+                    for call in calls:
+                        call.reject(copy(error))
+        finally:
+            self._dispatcher.fill_lanes()
 
     def _reject_inbound(self, error: RqfastError) -> None:
         while self._inbound:
@@ -274,13 +305,11 @@ class BlockingLoopDispatcher:
     def take_ahead(self, call: Claim) -> Lease[Any] | None:
         """Return a lease that was claimed ahead, and claim more if needed. None means that no message was found."""
         self.check_thread()
-        buffer = self._dispatcher.claim_ahead.buffer_for(call)
-        lease = buffer.take()
+        ahead = self._dispatcher.claim_ahead
+        lease = ahead.take(call)
         if lease is None:
-            self._thread.run(buffer.filled())
-            lease = buffer.take()
-        if lease is not None and buffer.needs_refill():
-            self._thread.loop.call_soon_threadsafe(buffer.refill)
+            self._thread.run(ahead.fill(call))
+            lease = ahead.take(call)
         return lease
 
     # -- the end ------------------------------------------------------------------------------------------
@@ -290,14 +319,21 @@ class BlockingLoopDispatcher:
         """Whether this process must close it."""
         return not self._closed and self._pid == os.getpid()
 
+    def _end(self) -> bool:
+        """Refuse further calls. Return whether the caller must close the connections."""
+        if not self._closed and self._pid != os.getpid():
+            _inherited.append(self._dispatcher)
+        is_open, self._closed = self.is_open, True
+        return is_open
+
     def close_soon(self) -> None:
         """Close it without waiting. This works in any thread, even the loop's own."""
-        self._thread.stop_after(self._dispatcher.close)
+        if self._end():
+            self._thread.stop_after(self._dispatcher.close)
 
     def close(self) -> None:
         """Finish what was started, then end the thread."""
-        is_open, self._closed = self.is_open, True
-        if not is_open or not self._thread.is_alive():
+        if not self._end() or not self._thread.is_alive():
             return
         if self._thread.is_current_thread:
             raise RqfastError("close() from rqfast's own loop thread would wait for itself; use another thread")

@@ -26,6 +26,7 @@ from .._core import (
     unclaim,
 )
 from ..backends.base import Query
+from ..backends.clock import QueueClock
 from ..backends.locks import NonReentrantLock, Sleepers
 from ..backends.sqlite.database import SqliteDatabase
 from ..backends.sqlite.user_connection import UserConnectionPublisher
@@ -34,14 +35,14 @@ from ..options import TransportOptions
 from ..sql import Statements
 from ..sql.user_statements import for_sqlite
 from . import notify
+from .claim_ahead import BlockingClaimAhead
 from .combined_results import OnLost, accurate_error, first_failure
 from .in_flight_limit import ThreadBacklog
 from .poll_policy import PollPolicy
+from .prefixes import PrefixIndexes
 from .publish_soon import DeliveryThread, PublishFuture
 from .timers import DueTimers
 
-# How long a fork waits for a running transaction, in seconds.
-FORK_TIMEOUT = 10.0
 MAX_SIZE = 8 << 20
 
 log: logging.Logger = logging.getLogger("rqfast")
@@ -65,13 +66,16 @@ class BlockingSqliteDispatcher:
         self._database = database
         self._policy = PollPolicy(options.max_poll)
         self._max_batch = options.max_batch
+        self._claim_ahead_size = options.claim_ahead
         self.key: Hashable = database.key
         self.name: str = f"{database.path} queue={database.queue!r}"
         self.statements: Statements = database.statements
+        self.clock: QueueClock = database.clock
         self.now: Callable[[], float] = database.clock.now
         self._cleanup_priority: int | None = None
-        self._timers = DueTimers(database.statements)
+        self._timers = DueTimers(database.statements, database.clock)
         self._is_timer_due = False
+        self._indexes = PrefixIndexes(database.statements, for_sqlite)
         self._notifications = 0
         self._caller = UserConnectionPublisher(database)
         self.closed: bool = False
@@ -84,16 +88,8 @@ class BlockingSqliteDispatcher:
         self._arrived: deque[Operation] = deque()
         self._write_lock = NonReentrantLock()
         self._runner = DeliveryThread(self._run_waiting)
-        self._is_forking = False
         self._sleepers = Sleepers()
-
-    def before_fork(self) -> None:
-        """Wait for the running transaction, so that no child inherits half of it."""
-        self._is_forking = self._write_lock.acquire(FORK_TIMEOUT)
-
-    def after_fork(self) -> None:
-        if self._is_forking:
-            self._write_lock.release()
+        self._claim_ahead = BlockingClaimAhead(self, self._claim_ahead_size, self._runner.want)
 
     def start(self, calls: Sequence[Operation]) -> None:
         """Queue calls. They run as soon as a thread waits for any call."""
@@ -241,7 +237,10 @@ class BlockingSqliteDispatcher:
             seen = self._notifications
             acks_too = call.ack is not None
             try:
-                if acks_too or self._policy.claims_at_once(call.min_priority) or self._find_work(call):
+                self._check_prefix(call)
+                # What a reply says about work is not true for certain groups.
+                at_once = call.group_filter is None and self._policy.claims_at_once(call.min_priority)
+                if acks_too or at_once or self._find_work(call):
                     leases = self._claim_next(call, others, on_lost)
                     if leases:
                         return leases
@@ -264,6 +263,24 @@ class BlockingSqliteDispatcher:
             if left <= 0 and not self._is_timer_due:
                 return []
             self._sleep(max(0.0, min(left, self._policy.rest(self.now()))), seen)
+
+    def take_ahead(self, call: Claim) -> Lease[Any] | None:
+        """See `BlockingClaimAhead.take`."""
+        return self._claim_ahead.take(call)
+
+    def _check_prefix(self, call: Claim) -> None:
+        """Let a claim use the indexes for its prefix. Create them if it needs them."""
+        if call.group_filter is None:
+            return
+        if (check := self._indexes.check(call)) and (creation := self.query(check)) is not None:
+            slot = creation.future = ResultSlot()
+            self.start([creation])
+            try:
+                self.wait(slot)
+                self._indexes.created(call)
+            except RqfastError as error:
+                self._indexes.failed(error)
+        self._indexes.choose(call)
 
     def _claim_next(self, call: Claim, acks: Sequence[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
         """Claim once, and again if the first groups had reached a limit."""
@@ -308,7 +325,7 @@ class BlockingSqliteDispatcher:
     def _find_work(self, call: Claim) -> bool:
         look = partial(self._database.look, call.min_priority, call.group_filter)
         work, next_ready = self._write_lock.run(look)
-        if next_ready == 0:
+        if self._timers.need_a_look(next_ready):
             self._run_timers(True)
             work, next_ready = self._write_lock.run(look)
         self._policy.polled(work, next_ready)
@@ -343,11 +360,17 @@ class BlockingSqliteDispatcher:
         """Finish queued calls, then close the database."""
         self._write_lock.refuse_nested()
         self._database.refuse_nested()
+        self._claim_ahead.close()
         self.closed = True
         self.stir()
         self._write_lock.run(self._finish)
         self._runner.stop()
         notify.unsubscribe(self.key, self.stir)
+
+    def close_soon(self) -> None:
+        """Finish the calls in the background, then end the thread and close the files. Do not wait for it."""
+        self._claim_ahead.close()
+        self._runner.stop_soon(lambda: self._write_lock.run(self._database.drop))
 
     def _finish(self) -> None:
         try:

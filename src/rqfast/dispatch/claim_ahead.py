@@ -3,120 +3,232 @@
 from __future__ import annotations
 
 import asyncio
+import math
+import threading
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
+from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
 
-from .._core import Claim, Lease, unclaim
+from .._core import Claim, Lease, ResultSlot, has_expired, unclaim
 from ..call_future import cancel_tasks
-from ..errors import RqfastError
+from ..errors import Closed, RqfastError
 
 if TYPE_CHECKING:
     from .async_dispatcher import Dispatcher
+    from .blocking_sqlite import BlockingSqliteDispatcher
+
+# How often the leases that wait are checked, in seconds.
+CHECK_INTERVAL = 0.1
+
+# The worker, visibility, min_priority and group filter of a claim.
+Arguments = tuple[str, float, int, tuple[str, str] | None]
 
 
-class LeaseBuffer:
-    """Leases that were claimed together and wait for calls of `claim` with the same arguments.
+def _arguments(claim: Claim) -> Arguments:
+    return claim.worker, claim.visibility, claim.min_priority, claim.group_filter
 
-    `take` works in any thread, the rest only on the dispatcher's loop.
 
-    Args:
-        like: a claim with these arguments.
-        size: how many leases the buffer holds.
-    """
+def _new_claim(arguments: Arguments, limit: int) -> Claim:
+    worker, visibility, min_priority, groups = arguments
+    claim = Claim(worker, visibility, min_priority, limit, True, False, groups)
+    claim.deadline = math.inf
+    return claim
 
-    def __init__(self, dispatcher: Dispatcher, like: Claim, size: int) -> None:
-        self._dispatcher = dispatcher
-        self._like = like
-        self._size = size
-        self._leases: deque[Lease[Any]] = deque()
-        self._is_refilling = False
-        self._refill: asyncio.Task[None] | None = None
-        self._timer: asyncio.TimerHandle | None = None
 
-    def needs_refill(self) -> bool:
-        """Whether the caller must now call `refill`."""
-        if self._is_refilling or len(self._leases) > self._size // 2:
-            return False
-        self._is_refilling = True
-        return True
+def _is_stale(lease: Lease[Any], arguments: Arguments) -> bool:
+    """Whether the message has expired, or less than half of the lease is left for the caller's work."""
+    return lease.remaining() < arguments[1] / 2 or has_expired(lease)
 
-    def take(self) -> Lease[Any] | None:
+
+class HeldLeases:
+    """Leases that wait for calls of `claim` with the same arguments. Any thread may use it, without a lock."""
+
+    def __init__(self, unclaim: Callable[[Lease[Any]], None]) -> None:
+        self._unclaim = unclaim
+        self._leases: dict[Arguments, deque[Lease[Any]]] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._leases)
+
+    def count(self, arguments: Arguments) -> int:
+        return len(self._leases.get(arguments, ()))
+
+    def add(self, arguments: Arguments, claimed: list[Lease[Any]]) -> None:
+        leases = self._leases.setdefault(arguments, deque())
+        leases.extend(claimed)
+        if self._leases.get(arguments) is not leases:
+            # Another thread has just removed it.
+            self._return(leases)
+
+    def take(self, arguments: Arguments) -> Lease[Any] | None:
         """Return the oldest lease, or None."""
-        while self._leases:
+        leases = self._leases.get(arguments)
+        while leases:
             try:
-                lease = self._leases.popleft()
+                lease = leases.popleft()
             except IndexError:
                 # Another thread took the last one.
                 return None
-            if not self._is_old(lease):
+            if not _is_stale(lease, arguments):
                 return lease
-            self._dispatcher.unclaim_soon([lease])
+            self._unclaim(lease)
         return None
 
-    def _is_old(self, lease: Lease[Any]) -> bool:
-        """Whether less than half of the lease is left, which may be too little for the caller's work."""
-        return lease.remaining() < self._like.visibility / 2
+    def return_stale(self) -> None:
+        """Unclaim the leases that nobody took in time."""
+        for arguments, leases in self._leases.copy().items():
+            for lease in leases.copy():
+                if _is_stale(lease, arguments):
+                    with suppress(ValueError):  # Another thread took it.
+                        leases.remove(lease)
+                        self._unclaim(lease)
+            if not leases:
+                self._return(self._leases.pop(arguments, leases))
 
-    def refill(self) -> asyncio.Task[None]:
-        """Claim more leases, unless that is already happening."""
-        if self._refill is None:
-            self._refill = asyncio.ensure_future(self._claim())
-        return self._refill
+    def return_all(self) -> None:
+        for arguments, leases in self._leases.copy().items():
+            self._return(self._leases.pop(arguments, leases))
 
-    async def filled(self) -> None:
-        """Refill an empty buffer. Cancelling this does not cancel the refill, which serves others too."""
-        if not self._leases:
-            await asyncio.wait((self.refill(),))
-
-    async def _claim(self) -> None:
-        like = self._like
-        try:
-            claim = Claim(like.worker, like.visibility, like.min_priority, self._size - len(self._leases), True)
-            claim.deadline = float("inf")
-            self._leases.extend(await self._dispatcher.submit_claim(claim))
-        except RqfastError:
-            # The caller then claims by itself, and gets the same error.
-            pass
-        finally:
-            self._refill, self._is_refilling = None, False
-        if self._timer is None:
-            self._return_old()
-
-    def _return_old(self) -> None:
-        """Unclaim the leases that nobody took in time, and look again when the next one gets old."""
-        self._timer = None
-        with suppress(IndexError):  # another thread may take the last one at any moment
-            while self._is_old(self._leases[0]):
-                self._dispatcher.start(unclaim(self._leases.popleft()))
-            wait = self._leases[0].remaining() - self._like.visibility / 2
-            self._timer = asyncio.get_running_loop().call_later(max(wait, 0.01), self._return_old)
-
-    async def close(self) -> None:
-        """Unclaim all leases."""
-        if self._timer is not None:
-            self._timer.cancel()
-        await cancel_tasks(self._refill)
+    def _return(self, leases: deque[Lease[Any]]) -> None:
         with suppress(IndexError):
             while True:
-                self._dispatcher.start(unclaim(self._leases.popleft()))
+                self._unclaim(leases.popleft())
 
 
 class ClaimAhead:
-    """The lease buffers of one transport."""
+    """Claims ahead on an event loop, in the background. `take` works in any thread, the rest only on the loop."""
 
     def __init__(self, dispatcher: Dispatcher, size: int) -> None:
         self._dispatcher = dispatcher
         self._size = size
-        self._buffers: dict[tuple[str, float, int], LeaseBuffer] = {}
+        self._held = HeldLeases(self._unclaim_soon)
+        # None stands for a refill that is about to start.
+        self._refills: dict[Arguments, asyncio.Task[None] | None] = {}
+        self._to_unclaim: deque[Lease[Any]] = deque()
+        self._unclaimed: asyncio.Future[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
 
-    def buffer_for(self, claim: Claim) -> LeaseBuffer:
-        """Return the buffer for claims with these arguments."""
-        key = claim.worker, claim.visibility, claim.min_priority
-        buffer = self._buffers.get(key)
-        return buffer or self._buffers.setdefault(key, LeaseBuffer(self._dispatcher, claim, self._size))
+    def take(self, like: Claim) -> Lease[Any] | None:
+        """Return a lease that waits for a claim like this, or None. Claim more if few are left."""
+        arguments = _arguments(like)
+        lease = self._held.take(arguments)
+        if lease is not None and arguments not in self._refills and self._held.count(arguments) <= self._size // 2:
+            self._refills.setdefault(arguments, None)
+            self._dispatcher.call_soon(lambda: self._refill(arguments))
+        return lease
+
+    async def fill(self, like: Claim) -> None:
+        """Claim leases unless some wait. Cancelling this does not cancel the claim, which serves others too."""
+        self._start_unclaims()
+        if self._unclaimed is not None and not self._unclaimed.done():
+            # Until then, a claim would not find these groups.
+            timeout = self._dispatcher.timeout
+            await asyncio.wait((self._unclaimed,), timeout=None if timeout == math.inf else timeout)
+        arguments = _arguments(like)
+        if not self._held.count(arguments):
+            await asyncio.wait((self._refill(arguments),))
+
+    def _refill(self, arguments: Arguments) -> asyncio.Task[None]:
+        task = self._refills.get(arguments) or asyncio.ensure_future(self._claim(arguments))
+        self._refills[arguments] = task
+        return task
+
+    async def _claim(self, arguments: Arguments) -> None:
+        try:
+            if room := self._size - self._held.count(arguments):
+                self._held.add(arguments, await self._dispatcher.submit_claim(_new_claim(arguments, room)))
+        except RqfastError:
+            # The caller then claims by itself, and gets the same error.
+            pass
+        finally:
+            del self._refills[arguments]
+        if self._timer is None:
+            self._check()
+
+    def _check(self) -> None:
+        self._held.return_stale()
+        self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL, self._check) if self._held else None
+
+    def _unclaim_soon(self, lease: Lease[Any]) -> None:
+        self._to_unclaim.append(lease)
+        self._dispatcher.call_soon(self._start_unclaims)
+
+    def _start_unclaims(self) -> None:
+        while self._to_unclaim:
+            settlement = unclaim(self._to_unclaim.popleft())
+            self._unclaimed = settlement.future = asyncio.get_running_loop().create_future()
+            self._unclaimed.add_done_callback(lambda done: done.cancelled() or done.exception())
+            self._dispatcher.start(settlement)
 
     async def close(self) -> None:
         """Unclaim all leases."""
-        for buffer in self._buffers.values():
-            await buffer.close()
+        await cancel_tasks(*self._refills.values())
+        if self._timer is not None:
+            self._timer.cancel()
+        self._held.return_all()
+        self._start_unclaims()
+
+
+class BlockingClaimAhead:
+    """Claims ahead from a SQLite file, in the calling thread. Another thread returns the leases that nobody takes.
+
+    Args:
+        start_writer: starts the thread for writes in the background.
+    """
+
+    def __init__(self, dispatcher: BlockingSqliteDispatcher, size: int, start_writer: Callable[[], None]) -> None:
+        self._start_writer = start_writer
+        self._dispatcher = dispatcher
+        self._size = size
+        self._held = HeldLeases(self._unclaim_soon)
+        self._unclaimed: ResultSlot | None = None
+        self._wake: SimpleQueue[None] = SimpleQueue()
+        self._is_started = self._is_idle = self._is_closed = False
+
+    def take(self, like: Claim) -> Lease[Any] | None:
+        """Return a lease for a claim like this, and claim more if none waits. None means that no message was found."""
+        arguments = _arguments(like)
+        return self._held.take(arguments) or self._claim(arguments)
+
+    def _claim(self, arguments: Arguments) -> Lease[Any] | None:
+        unclaimed, self._unclaimed = self._unclaimed, None
+        if unclaimed is not None:
+            # Until then, a claim would not find these groups.
+            with suppress(RqfastError):
+                self._dispatcher.wait(unclaimed)
+        leases = self._dispatcher.claim(_new_claim(arguments, self._size), (), None)
+        if len(leases) > 1:
+            self._held.add(arguments, leases[1:])
+            if not self._is_started:
+                self._is_started = True
+                # `close` needs it, and Python starts no threads at the end of a program.
+                self._start_writer()
+                threading.Thread(target=self._watch, name="rqfast: claim_ahead", daemon=True).start()
+            elif self._is_idle:
+                self._wake.put(None)
+        return leases[0] if leases else None
+
+    def _watch(self) -> None:
+        while not self._is_closed:
+            self._held.return_stale()
+            # Set this before the test, so that leases that arrive meanwhile are not missed.
+            self._is_idle = True
+            if self._held:
+                self._is_idle = False
+            with suppress(Empty):
+                self._wake.get(timeout=None if self._is_idle else CHECK_INTERVAL)
+
+    def _unclaim_soon(self, lease: Lease[Any]) -> None:
+        settlement = unclaim(lease)
+        slot = settlement.future = ResultSlot()
+        with suppress(Closed):
+            self._dispatcher.launch(settlement)
+            self._unclaimed = slot
+
+    def close(self) -> None:
+        """Start to unclaim all leases, and end the thread."""
+        self._is_closed = True
+        self._wake.put(None)
+        self._held.return_all()

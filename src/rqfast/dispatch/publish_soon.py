@@ -136,6 +136,7 @@ class DeliveryThread:
         # Unlike an Event, this is safe in a signal handler that interrupts its own thread.
         self._wanted: SimpleQueue[None] = SimpleQueue()
         self._stopping = False
+        self._at_end: Callable[[], None] | None = None
         self.outbox: deque[DeferredResult] = deque()
 
     def check_thread(self) -> None:
@@ -167,12 +168,22 @@ class DeliveryThread:
         # Reject calls that arrived while the transport was closing.
         self._work_and_deliver()
 
+    def stop_soon(self, at_end: Callable[[], None]) -> None:
+        """Let the thread deliver the last results, call `at_end` and end. Without a thread, call it here."""
+        if self._is_asleep():
+            at_end()
+        else:
+            self._at_end, self._stopping = at_end, True
+            self._wanted.put(None)
+
     def _run(self) -> None:
-        while True:
+        is_last = False
+        while not is_last:
             self._wanted.get()
+            is_last = self._stopping
             self._work_and_deliver()
-            if self._stopping:
-                return
+        if self._at_end is not None:
+            self._at_end()
 
     def _work_and_deliver(self) -> None:
         self._work()

@@ -1,7 +1,7 @@
 """Runs the timers of a queue. They publish the runs of schedules, and remove messages that have expired.
 
 There is no scheduler process. Each client learns from its polls and replies when a timer is due. The first one that
-reacts runs it, and the database refuses the others (`run_timers` in sql/operate.sql).
+reacts runs it, and the database refuses the others (`run_timers` in sql/operate/timers.sql).
 """
 
 from __future__ import annotations
@@ -10,13 +10,16 @@ import asyncio
 import logging
 import random
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from .._core import AdminOperation
 from ..backends.base import Backend, Query, Rows
+from ..backends.clock import QueueClock
 from ..errors import Closed, RqfastError
-from ..schedules import Rule
+from ..schedules import MAX_LATE, Rule
 from ..sql import Statements
+from .time_of_day import TimeOfDay
 
 if TYPE_CHECKING:
     from .async_dispatcher import Dispatcher
@@ -27,12 +30,16 @@ log: logging.Logger = logging.getLogger("rqfast")
 MAX_DELAY = 0.05
 # How long a client ignores timers if it cannot compute the next run of a schedule, in seconds.
 UNABLE_PAUSE = 5.0
+# How often a client logs that a schedule skips runs, in seconds.
+LOG_INTERVAL = 60.0
 
 
 class DueTimers:
     """Reads which timers are due, and creates the operation that runs them. It does no I/O."""
 
-    def __init__(self, statements: Statements) -> None:
+    def __init__(self, statements: Statements, clock: QueueClock | None = None, has_server: bool = False) -> None:
+        self._day = TimeOfDay(statements, clock, has_server) if clock and clock.source is None else None
+        self._next_log: dict[str, float] = {}
         self._texts = statements.operate
         self._reported: set[str] = set()
         self._ignored_until = 0.0
@@ -42,24 +49,48 @@ class DueTimers:
         """Whether this client leaves all timers to others for now."""
         return time.monotonic() < self._ignored_until
 
-    def query(self, now: float) -> Query[AdminOperation[None] | None]:
+    def need_a_look(self, next_ready: float | None) -> bool:
+        """Return whether to run `query` after a poll. See `WorkFound` for `next_ready`."""
+        return next_ready == 0 or (next_ready is not None and self._day is not None and self._day.needs_check)
+
+    def query(self, now: float) -> Query[AdminOperation[Any] | None]:
         """Return a query for the operation that runs the due timers. Its result is None if there are none."""
         names = ["next_timer", "schedules_due"]
-        return Query(names, [[self._texts[name], now] for name in names], self._operation)
+        query = Query(names, [[self._texts[name], now] for name in names], self._operation)
+        return query if self._day is None else self._day.guard(query)
 
     def _operation(self, rows: list[Rows]) -> AdminOperation[None] | None:
         next_timer, now = rows[0][0]
         if next_timer is None or next_timer > now:
             return None
         runs: list[Any] = []
-        for name, next_at, text in rows[1]:
+        for name, *stored in rows[1]:
             try:
-                rule = Rule.decode(text)
-                times, following = rule.due(next_at, now)
-                runs.append([name, next_at, following, [rule.run(name, run) for run in times]])
+                runs.append(self._timer(now, name, *stored))
             except RqfastError as error:
                 self._report(name, error)
         return AdminOperation("run_timers", _discard, runs)
+
+    def _timer(
+        self, now: float, name: str, next_at: int, text: str, offset: int = 0, waiting: int | None = None
+    ) -> list[Any]:
+        """Return the row of `run_timers` for a row of `schedules_due`."""
+        rule, first = Rule.decode(text), next_at + offset
+        times, following = rule.due(first, now + offset)
+        missed = None if rule.catch_up == "all" else waiting
+        if missed is not None:
+            self._log_skip(name, now, "its previous run, because its worker is down, paused or still busy")
+        elif times[:1] != [first]:
+            # A frequent job misses some runs in each restart, which is no reason for a warning.
+            level = logging.WARNING if now - next_at > MAX_LATE else logging.INFO
+            what = f"runs since {rule.format(first)}, because it was paused or no worker ran then"
+            self._log_skip(name, now, what, level)
+        return [name, next_at, following - offset, [rule.run(name, run, offset) for run in times], missed]
+
+    def _log_skip(self, name: str, now: float, what: str, level: int = logging.WARNING) -> None:
+        if log.isEnabledFor(level) and now >= self._next_log.get(name, 0.0):
+            self._next_log[name] = now + LOG_INTERVAL
+            log.log(level, "schedule %r skips %s; catch_up='all' would keep every run", name, what)
 
     def _report(self, name: str, error: RqfastError) -> None:
         self._ignored_until = time.monotonic() + UNABLE_PAUSE
@@ -74,7 +105,8 @@ class Timers:
     def __init__(self, dispatcher: Dispatcher, backend: Backend) -> None:
         self._dispatcher = dispatcher
         self._backend = backend
-        self._due = DueTimers(backend.statements)
+        self._due = DueTimers(backend.statements, backend.clock, backend.is_replicated)
+        self.need_a_look: Callable[[float | None], bool] = self._due.need_a_look
         self._running: asyncio.Task[None] | None = None
 
     @property
@@ -82,23 +114,23 @@ class Timers:
         """See `DueTimers`."""
         return self._due.are_ignored
 
-    def start(self) -> asyncio.Task[None] | None:
+    def start(self, at_once: bool = False) -> asyncio.Task[None] | None:
         """Run the due timers in the background. Return the task, or None if this client ignores them."""
         if self._running is None and not self._due.are_ignored and not self._dispatcher.closed:
-            self._running = asyncio.ensure_future(self._run())
+            self._running = asyncio.ensure_future(self._run(at_once))
             self._running.add_done_callback(self._on_done)
         return self._running
 
-    async def run(self) -> None:
-        """Run the due timers, and wait until that is done."""
-        if (running := self.start()) is not None:
+    async def run(self, at_once: bool = False) -> None:
+        """Run the due timers, and wait until that is done. `at_once` leaves out the random delay."""
+        if (running := self.start(at_once)) is not None:
             await asyncio.wait((running,))
 
     def _on_done(self, _: object) -> None:
         self._running = None
 
-    async def _run(self) -> None:
-        if self._backend.is_replicated:
+    async def _run(self, at_once: bool) -> None:
+        if self._backend.is_replicated and not at_once:
             await asyncio.sleep(random.uniform(0.0, MAX_DELAY))
         try:
             operation = await self._dispatcher.query(self._due.query(self._backend.now()))

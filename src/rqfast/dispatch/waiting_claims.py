@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING
 
-from .._core import Claim
-from ..backends.base import Backend, ClaimFilter
+from .._core import Claim, Transaction
+from ..backends.base import Backend, ClaimFilter, Query
 from ..call_future import cancel_tasks
 from ..errors import Closed, RqfastError
 from . import notify
 from .poll_policy import PollPolicy
+from .prefixes import PrefixIndexes
 
 if TYPE_CHECKING:
     from .async_dispatcher import Dispatcher
@@ -35,6 +37,8 @@ class WaitingClaims:
         self._dispatcher = dispatcher
         self._backend = backend
         self._policy = policy
+        self._indexes = PrefixIndexes(backend.statements, backend.prepare_statement)
+        self._checking: asyncio.Task[None] | None = None
         self._claims: list[Claim] = []
         self._task: asyncio.Task[None] | None = None
         self._notified: asyncio.Event | None = None
@@ -49,9 +53,29 @@ class WaitingClaims:
         at_once = claim.group_filter is None and self._policy.claims_at_once(claim.min_priority)
         if claim.ack is not None or at_once or self._dispatcher.has_waiting:
             claim.deadline = time.monotonic() + self._dispatcher.timeout
+            if claim.group_filter is not None:
+                self._indexes.choose(claim)
+                # A busy worker never polls, and its claim must not fall behind its ack. So it checks in the background.
+                if (self._checking is None or self._checking.done()) and (check := self._indexes.check(claim)):
+                    self._checking = asyncio.ensure_future(self._check_prefix_quietly(claim, check))
             self._dispatcher.start(claim)
         else:
             self._add(claim)
+
+    async def _check_prefix(self, claim: Claim, check: Query[Transaction | None]) -> None:
+        """Create the indexes for a claim's prefix if it needs them."""
+        await self._dispatcher.opened()
+        creation = await self._backend.query(check)
+        if creation is not None and not self._dispatcher.closed:
+            try:
+                await self._dispatcher.submit(creation, creation)
+                self._indexes.created(claim)
+            except RqfastError as error:
+                self._indexes.failed(error)
+
+    async def _check_prefix_quietly(self, claim: Claim, check: Query[Transaction | None]) -> None:
+        with suppress(RqfastError):  # The claim itself reports that the database does not answer.
+            await self._check_prefix(claim, check)
 
     def _add(self, claim: Claim) -> None:
         self._claims.append(claim)
@@ -145,14 +169,18 @@ class WaitingClaims:
 
     async def _poll(self) -> None:
         polled = self._claims
-        filters: list[ClaimFilter] = list(dict.fromkeys((claim.min_priority, claim.group_filter) for claim in polled))
         self._claims = []
         try:
             await self._dispatcher.opened()
+            for claim in polled:
+                if check := self._indexes.check(claim):
+                    await self._check_prefix(claim, check)
+                self._indexes.choose(claim)
+            filters: list[ClaimFilter] = list(dict.fromkeys((one.min_priority, one.group_filter) for one in polled))
             found = await self._backend.find_work(filters)
-            if found[0][1] == 0:
-                # A timer is due. It may publish a message for these claims, or remove the one that was found.
-                await self._dispatcher.timers.run()
+            if self._dispatcher.timers.need_a_look(found[0][1]):
+                # A timer may be due. It may publish a message for these claims, or remove the one that was found.
+                await self._dispatcher.timers.run(at_once=found[0][1] != 0)
                 found = await self._backend.find_work(filters)
         except BaseException:
             self._claims = polled + self._claims
@@ -195,7 +223,7 @@ class WaitingClaims:
     async def close(self) -> None:
         """Fail the waiting claims with `Closed`."""
         self._fail(Closed("this transport was closed while a claim was waiting"))
-        await cancel_tasks(self._task)
+        await cancel_tasks(self._task, self._checking)
         self._fail(Closed("this transport was closed while a claim was waiting"))
 
 

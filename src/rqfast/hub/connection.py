@@ -85,6 +85,9 @@ class ClientConnection(asyncio.BufferedProtocol):
                     self._add(decode_request(message))
                 elif "waits" in message and self._merger is not None:
                     self._merger.add_waiting(self, bool(message["waits"]))
+                elif "changed" in message and self._merger is not None:
+                    for queue in message["changed"]:
+                        self._hub.wake(queue)
                 elif "status" in message:
                     self._write(orjson.dumps(self._hub.status()))
                     self.close()
@@ -118,7 +121,7 @@ class ClientConnection(asyncio.BufferedProtocol):
         except (LookupError, TypeError):
             self.refuse("it did not introduce itself correctly")
         else:
-            self._write(b'{"welcome":true}')
+            self._write(b'{"welcome":true,"wakes":true}' if "wakes" in hello else b'{"welcome":true}')
 
     def refuse(self, reason: str) -> None:
         """Tell the client why it cannot use this hub, and close the connection."""

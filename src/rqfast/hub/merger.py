@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from .._core import Reply, Request, RequestGroup
 from ..backends.base import Backend
-from ..errors import OutcomeUnknown, RqfastError, StatementError, Unavailable
+from ..errors import OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
 
 if TYPE_CHECKING:
     from .connection import ClientConnection
@@ -173,11 +173,17 @@ class Merger:
             one.answer(reply)
         published = sum(one.request.publish_count for one in taken)
         has_more = replies[0].hint is not None and replies[0].hint >= 0
-        self._wake(published or int(has_more))
+        self.wake(published or int(has_more))
 
     async def _with_next_number(self, taken: list[OpenRequest]) -> list[OpenRequest]:
         """Return the requests whose number can still be applied. Tell the clients of the others to ask the database."""
-        numbers = await self.backend.lane_numbers([one.request.lane for one in taken])
+        try:
+            numbers = await self.backend.lane_numbers([one.request.lane for one in taken])
+        except SchemaError:
+            # This adds no doubt. Each client gets the same error from the database.
+            for one in taken:
+                self._answer_without_result(one)
+            return []
         found = []
         for one in taken:
             if numbers.get(one.request.lane) != one.request.number - 1:
@@ -193,7 +199,7 @@ class Merger:
         self._counts.returned += 1
         one.answer(None)
 
-    def _wake(self, messages: int) -> None:
+    def wake(self, messages: int) -> None:
         """Wake a client for each message, and those that take only certain messages.
 
         If a client does not claim the message, the others find it when they poll.

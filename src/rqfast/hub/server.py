@@ -90,6 +90,12 @@ class Hub:
     def remove(self, client: ClientConnection) -> None:
         self._clients.discard(client)
 
+    def wake(self, queue: str | None) -> None:
+        """Wake a waiting client of a queue. If its claim leaves messages, that wakes the next one."""
+        opening = self._mergers.get(queue)
+        if opening is not None and opening.done() and not opening.cancelled() and opening.exception() is None:
+            opening.result().wake(1)
+
     async def merger(self, hello: dict[str, Any], client: ClientConnection) -> Merger:
         """Return the merger of a client's queue.
 

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-import fcntl
-import grp
 import os
-import pwd
 import socket
 import stat
+import sys
+from typing import TYPE_CHECKING
 
 from ..errors import ConfigError
+
+# On Windows, `hub_path` refuses each address before any of this runs.
+if TYPE_CHECKING or sys.platform != "win32":
+    import fcntl
+    import grp
+    import pwd
 
 
 def listen(path: str, group: str | None) -> socket.socket:
@@ -18,6 +23,8 @@ def listen(path: str, group: str | None) -> socket.socket:
     Raises:
         ConfigError: the folder is open to others, another hub answers there, or the path belongs to something else.
     """
+    if sys.platform == "win32":
+        raise NotImplementedError
     group_id = None if group is None else _group_id(group)
     _prepare_folder(os.path.dirname(path), group_id)
     folder = os.open(os.path.dirname(path), os.O_RDONLY)
@@ -31,6 +38,8 @@ def listen(path: str, group: str | None) -> socket.socket:
 
 
 def _bind(path: str, group_id: int | None) -> socket.socket:
+    if sys.platform == "win32":
+        raise NotImplementedError
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         # The folder protects the socket until its own mode is set.
@@ -46,6 +55,8 @@ def _bind(path: str, group_id: int | None) -> socket.socket:
 
 
 def _group_id(group: str) -> int:
+    if sys.platform == "win32":
+        raise NotImplementedError
     try:
         return grp.getgrnam(group).gr_gid
     except KeyError:
@@ -54,6 +65,8 @@ def _group_id(group: str) -> int:
 
 def _prepare_folder(folder: str, group_id: int | None) -> None:
     """Create the folder, or check that it is private. Then let the group enter it."""
+    if sys.platform == "win32":
+        raise NotImplementedError
     try:
         os.mkdir(folder, 0o700)
     except FileExistsError:
@@ -75,6 +88,8 @@ def _prepare_folder(folder: str, group_id: int | None) -> None:
 
 def _remove_old(path: str) -> None:
     """Remove the socket of a hub that has ended."""
+    if sys.platform == "win32":
+        raise NotImplementedError
     try:
         found = os.lstat(path)
     except FileNotFoundError:
@@ -95,6 +110,8 @@ def _remove_old(path: str) -> None:
 
 def may_connect(user: int, group: str | None) -> bool:
     """Return whether this user may use the hub: its own user, root, and the members of `group`."""
+    if sys.platform == "win32":
+        raise NotImplementedError
     if user in (os.geteuid(), 0):
         return True
     if group is None:

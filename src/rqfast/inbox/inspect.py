@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any
 
 from ..backends.base import ReadFunction
@@ -15,30 +15,15 @@ from .statements import (
     TABLE_INDEXES,
     InboxStatements,
     Indexes,
-    RequiredIndex,
+    TableInfo,
     find_index,
+    find_same_index,
+    optional_indexes,
     required_indexes,
 )
 from .table import Address, Inbox
 
 log: logging.Logger = logging.getLogger("rqfast")
-
-
-@dataclass(frozen=True, slots=True)
-class TableInfo:
-    """What the database has.
-
-    Attributes:
-        indexes: the names of suitable indexes.
-        missing: the missing indexes, by their purpose.
-        first_attempt: the default of the attempt column, if that is a number. Otherwise 0.
-    """
-
-    columns: list[str]
-    indexes: Indexes = field(default_factory=Indexes)
-    missing: dict[str, RequiredIndex] = field(default_factory=dict)
-    not_null: frozenset[str] = frozenset()
-    first_attempt: int = 0
 
 
 async def inspect_table(address: Address, read: ReadFunction) -> TableInfo:
@@ -53,10 +38,13 @@ async def inspect_table(address: Address, read: ReadFunction) -> TableInfo:
     required = required_indexes(address, _id_is_rowid(address.inbox, columns))
     found = {kind: find_index(one, indexes) for kind, one in required.items()}
     missing = {kind: one for kind, one in required.items() if found[kind] is None}
+    optional = optional_indexes(address)
+    found |= {kind: find_same_index(create, indexes) for kind, create in optional.items()}
+    optional = {kind: create for kind, create in optional.items() if found[kind] is None}
     not_null = frozenset(name for name, row in zip(names, columns, strict=True) if row[4])
     defaults = dict(zip(names, (row[5] for row in columns), strict=True))
     first_attempt = _number(defaults.get(address.inbox.roles.get("attempt", "")))
-    return TableInfo(names, Indexes(found.get("claim"), found.get("lock")), missing, not_null, first_attempt)
+    return TableInfo(names, Indexes(**found), missing, not_null, first_attempt, optional)
 
 
 def _number(default: str | None) -> int:

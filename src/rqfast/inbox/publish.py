@@ -5,30 +5,19 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
-from typing import Any, Protocol
+from typing import Any
 
 import orjson
 
 from .. import validation
 from .._core import MAX_EVENT_SIZE, Transaction, make_publish
+from ..backends.base import QueueInfo
 from ..errors import ConfigError, InvalidMessage
-from ..sql import Statements
 from ..sql.user_statements import name_statements
 from .statements import insert
 from .table import Address, Inbox, as_address
 
 _SCALARS = (str, int, float, bool, type(None))
-
-
-class QueueInfo(Protocol):
-    """What operations need to know about the queue of a transport. See `Backend`."""
-
-    key: Hashable
-    statements: Statements
-    is_replicated: bool
-
-    def now(self) -> float: ...
-    def prepare_statement(self, statement: list[Any]) -> list[Any]: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,9 +58,13 @@ def prepare_row(
         else:
             queue_time = column
     row = _values(inbox, group, priority, due, headers)
-    text = insert(inbox, queue.statements, list(row), inbox.roles["payload"], queue_time)
+    payload = _payload(value, encode)
+    is_big = isinstance(payload, str) and _is_big_integer(payload)
+    text = insert(inbox, queue.statements, list(row), inbox.roles["payload"], queue_time, is_big)
     values = orjson.dumps(list(row.values())).decode()
-    statement = [text, values, _payload(value, encode)]
+    statement = [text, values, payload]
+    if is_big:
+        statement.append(orjson.dumps([inbox.table, inbox.roles["payload"]]).decode())
     named = name_statements([statement], queue.prepare_statement, "publish_to")
     transaction = Transaction([], [], named, notifies=[table_key(queue.key, inbox.table)])
     return PreparedRow(transaction, due is not None)
@@ -160,6 +153,10 @@ def _payload(value: Any, encode: Callable[[Any], str | bytes] | None) -> str | b
             raise InvalidMessage(f"value must have at most {MAX_EVENT_SIZE:,} bytes, got {len(data):,}", "value")
         return data
     return make_publish("-", value, encode=encode).text
+
+
+def _is_big_integer(text: str) -> bool:
+    return text.removeprefix("-").isdigit() and not -validation.INT64 <= int(text) < validation.INT64
 
 
 def to_iso8601(time: float) -> str:

@@ -1,14 +1,14 @@
 """Builds the SQL statements for a user table from its quoted names.
 
-The rules of queue.sql apply. A statement must not use a clock, random numbers or an unspecified order, and a LIMIT
-comes after all conditions.  ?1 is the lane. The client binds all times. It binds lists as JSON, because rqlite stores
-some plain texts as blobs.
+The rules of sql/common.sql apply. A statement must not use a clock, random numbers or an unspecified order, and a
+LIMIT comes after all conditions.  ?1 is the lane. The client binds all times. It binds lists as JSON, because rqlite
+stores some plain texts as blobs.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
@@ -19,7 +19,6 @@ from ..sql.names import quote
 from ..sql.statements import Statements
 
 if TYPE_CHECKING:
-    from .inspect import TableInfo
     from .table import Address, Inbox
 
 # The name for errors, the SQL, and the parameters after the lane.
@@ -27,6 +26,9 @@ NamedStatement = tuple[str, str, list[Any]]
 
 # How many groups one claim visits at most.
 MAX_GROUPS_PER_SCAN = 4000
+
+# With fewer due rows than this, a claim reads them all instead of visiting the groups that wait.
+FEW_ROWS = 200
 
 # What a settlement does with its row.
 DONE, UNLOCK, PARK, RETRY_LATER, EXTEND, UNCLAIM, DEAD = range(7)
@@ -53,6 +55,8 @@ class Indexes:
 
     claim: str | None = None
     lock: str | None = None
+    due: str | None = None
+    prefix: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +75,25 @@ class Search:
     cut: str | None
 
 
+@dataclass(frozen=True, slots=True)
+class TableInfo:
+    """What the database has.
+
+    Attributes:
+        indexes: the names of suitable indexes.
+        missing: the missing indexes, by their purpose.
+        first_attempt: the default of the attempt column, if that is a number. Otherwise 0.
+        optional: the statements that create missing optional indexes, by their purpose.
+    """
+
+    columns: list[str]
+    indexes: Indexes = field(default_factory=Indexes)
+    missing: dict[str, RequiredIndex] = field(default_factory=dict)
+    not_null: frozenset[str] = frozenset()
+    first_attempt: int = 0
+    optional: dict[str, str] = field(default_factory=dict)
+
+
 class InboxStatements:
     """The statements for some groups of an Inbox.
 
@@ -83,6 +106,8 @@ class InboxStatements:
     Attributes:
         columns: all columns of the table.
         upward, downward: searches that visit the groups in the order of their names, and in the reverse order.
+        among_due: the same two, which read all due rows and no others. Empty without the index `due`.
+        few_are_due: a read of whether `among_due` is fast at the time ?1.
     """
 
     def __init__(
@@ -107,6 +132,8 @@ class InboxStatements:
         self._names = {role: quote(column) for role, column in inbox.roles.items()}
         self._claim_index = f" INDEXED BY {quote(indexes.claim)}" if indexes.claim else ""
         self._lock_index = f" INDEXED BY {quote(indexes.lock)}" if indexes.lock else ""
+        self._due_index = f" INDEXED BY {quote(indexes.due)}" if indexes.due else ""
+        self._prefix_index = f" INDEXED BY {quote(indexes.prefix)}" if indexes.prefix else ""
         self._one_at_a_time = inbox.fifo or inbox.exclusive
         cleared = {"locked_until": EMPTY if inbox.roles["locked_until"] in inbox.iso_text else "0", "token": EMPTY}
         self._unlock = ",".join(
@@ -116,6 +143,9 @@ class InboxStatements:
         )
         self.upward: Search = self._search(down=False)
         self.downward: Search = self._search(down=True)
+        self.among_due: list[Search] = [self._search(down=down, few=True) for down in (False, True) if indexes.due]
+        self.few_are_due: str = f"SELECT count(*)<{FEW_ROWS} FROM (SELECT 0 {self._due_rows('?1')} LIMIT {FEW_ROWS})"
+        self.note_interrupted: str = self._note_interrupted()
         self.take: str = self._claim_statement()
         rows = self._rows()
         self.outcome: str = f"{self._parts['outcome']},{rows}"
@@ -134,10 +164,14 @@ class InboxStatements:
     def _unprocessed(self, row: str) -> str:
         return f" AND {self._column(row, 'processed_at')} IS NULL" if self.inbox.has("processed_at") else ""
 
-    def _search(self, *, down: bool) -> Search:
-        rows, parts = self._pick_rows(down), self._parts
+    def _due_rows(self, now: str = "?2") -> str:
+        """Return FROM and WHERE for the rows (k) that are neither delayed nor locked."""
+        return f"FROM {self._searched} k{self._due_index} WHERE {_due_at(self.inbox)}<={now}{self._unprocessed('k')}"
+
+    def _search(self, *, down: bool, few: bool = False) -> Search:
+        rows, parts = self._pick_rows(down, few), self._parts
         cut = None
-        if self._one_at_a_time and self._selection.groups is None:
+        if self._one_at_a_time and self._selection.groups is None and not few:
             walk, _ = self._group_scan(down)
             cut = f"{walk}SELECT g,z FROM w WHERE i={MAX_GROUPS_PER_SCAN} AND g IS NOT NULL ORDER BY z LIMIT 1"
         return Search(
@@ -146,7 +180,7 @@ class InboxStatements:
             cut,
         )
 
-    def _pick_rows(self, down: bool) -> str:
+    def _pick_rows(self, down: bool, few: bool) -> str:
         """Return a query for the ids (h) that a claim takes.
 
         ?2 is the time, ?3 the cursor, ?4 the limit, and ?5 the ids that are not due because a claim was refused.
@@ -156,15 +190,22 @@ class InboxStatements:
             due = f"ifnull({self._column('k', 'retry_at')}<=?2,1) AND {due}"
         order = ",".join(self._column("k", role) for role in order_roles(self.inbox))
         if self._one_at_a_time:
-            return self._select_heads(down, due, order)
+            return self._select_heads(self._due_groups(down) if few else self._group_scan(down), due, order)
         unlocked = f"ifnull({self._column('k', 'locked_until')}<=?2,1){self._unprocessed('k')}"
+        if few:
+            rows = f"{self._due_rows()} AND"
+        elif self._prefix_index:
+            start = _start_of_group(self.inbox, self._selection.prefix or "")
+            rows = f"FROM {self._table} k{self._prefix_index} WHERE {start}=?3->>1 AND"
+        else:
+            rows = f"FROM {self._table} k{self._claim_index} WHERE"
         return (
-            f"SELECT {self._column('k', 'id')} AS h FROM {self._table} k{self._claim_index} "
-            f"WHERE {self._group_condition()}{unlocked} AND {due} ORDER BY {order} LIMIT ?4"
+            f"SELECT {self._column('k', 'id')} AS h {rows} "
+            f"{self._group_condition()}{unlocked} AND {due} ORDER BY {order} LIMIT ?4"
         )
 
     def _group_condition(self) -> str:
-        """Return a condition for the selected groups, for a table whose groups have no order."""
+        """Return a condition for the selected groups."""
         selection = self._selection
         if not self.inbox.has("group"):
             return ""
@@ -176,10 +217,10 @@ class InboxStatements:
         bounds = f"{group}>=?3->>1 AND {group}<?3->>2 AND " if selection.prefix is not None else ""
         return bounds + (f"{group} IS NOT ?3->>3 AND " if isinstance(self._dead_letter, str) else "")
 
-    def _select_heads(self, down: bool, due: str, order: str) -> str:
+    def _select_heads(self, groups: tuple[str, str], due: str, order: str) -> str:
         """Return a query for one row of each group: the head if it is due, or without an order the first due row.
 
-        The groups come in the order of the recursive query, whatever plan SQLite chooses.
+        The groups come in the order of the query in `groups`, whatever plan SQLite chooses.
         """
         head_id, test = self._column("k", "id"), f" AND {due}"
         if self.inbox.fifo:
@@ -192,7 +233,7 @@ class InboxStatements:
             f"SELECT 1 FROM {self._searched} l{self._lock_index} WHERE {self._column('l', 'group')} IS w.g AND "
             f"{self._column('l', 'locked_until')}>?2{self._unprocessed('l')}"
         )
-        walk, shown = self._group_scan(down)
+        walk, shown = groups
         heads = f"SELECT ({head}) AS h FROM w WHERE {shown}NOT EXISTS({live})"
         return f"{walk}SELECT h FROM ({heads}) WHERE h IS NOT NULL LIMIT ?4"
 
@@ -220,6 +261,34 @@ class InboxStatements:
         skip = "g IS NOT ?3->>3 AND " if isinstance(self._dead_letter, str) else ""
         return walk, f"i AND {within} AND {skip}"
 
+    def _due_groups(self, down: bool) -> tuple[str, str]:
+        """Return the same as `_group_scan`, but only with the groups that have a due row."""
+        group = self._column("k", "group")
+        if self._selection.groups is not None:
+            return self._group_scan(down)[0], f"g IN (SELECT {group} {self._due_rows()}) AND "
+        up_to, direction = (">=", " DESC") if down else ("<=", "")
+        return (
+            f"WITH w(g) AS (SELECT DISTINCT {group} {self._due_rows()} AND {self._group_condition()}1 ORDER BY "
+            f"ifnull(2*({group}{up_to}?3->>0),{group} IS NULL),1{direction} LIMIT {MAX_GROUPS_PER_SCAN}) "
+        ), ""
+
+    def _note_interrupted(self) -> str:
+        """Return the statement that notes which of the picked rows still have an expired lease.
+
+        Without a token column, only the time can tell a lease from a parked row. Its last microsecond is odd.
+        """
+        names, parts = self._names, self._parts
+        if self.inbox.has("token"):
+            is_lease = f"{names['token']} NOT IN('','{PARKED}')"
+        elif self.inbox.roles["locked_until"] in self.inbox.iso_text:
+            is_lease = f"substr({names['locked_until']},26,1)%2"
+        else:
+            is_lease = f"round({names['locked_until']}*1000000)%2"
+        return (
+            f"{parts['note_interrupted']}(SELECT json_group_array({names['id']}) FROM {self._table} WHERE "
+            f"{names['id']} IN (SELECT value FROM json_each({parts['picked']})) AND {is_lease}) {parts['where_lane']}"
+        )
+
     def _claim_statement(self) -> str:
         """Return the statement that locks the picked rows.  ?2 is the end of the lease, ?3 the token."""
         names = self._names
@@ -235,7 +304,7 @@ class InboxStatements:
         )
 
     def _rows(self) -> str:
-        """Return an expression for a JSON list: the lost settlements, the turn, the picked ids, and their rows.
+        """Return an expression for a JSON list: the lost settlements, the turn, picked and interrupted ids, and rows.
 
         ?2 is the token. Values are quoted, because JSON has no blobs and may round numbers.
         """
@@ -246,7 +315,8 @@ class InboxStatements:
             f"(SELECT value FROM json_each({self._parts['picked']})) AND {mine}"
         )
         parts = self._parts
-        return f"(json_array(json({parts['lost_list']}),{parts['turn']},json({parts['picked']}),json(({rows}))))"
+        ids = f"json({parts['picked']}),json({parts['interrupted']})"
+        return f"(json_array(json({parts['lost_list']}),{parts['turn']},{ids},json(({rows}))))"
 
     def _value(self, column: str) -> str:
         name = quote(column)
@@ -378,14 +448,29 @@ def order_roles(inbox: Inbox) -> list[str]:
     return [*roles, "id"]
 
 
-def insert(inbox: Inbox, statements: Statements, columns: Sequence[str], payload: str, queue_time: str | None) -> str:
+# A column with numeric affinity, such as one of type JSON, would round this text to a float. It leaves a blob alone.
+BIG_INTEGER = (
+    "(SELECT iif(type='' OR type NOT LIKE '%INT%' AND (type LIKE '%TEXT%' OR type LIKE '%CHAR%' OR type LIKE '%_LOB%'),"
+    "?2,CAST(?2 AS BLOB)) FROM pragma_table_xinfo(?3->>0) WHERE name=?3->>1 COLLATE NOCASE)"
+)
+
+
+def insert(
+    inbox: Inbox,
+    statements: Statements,
+    columns: Sequence[str],
+    payload: str,
+    queue_time: str | None,
+    is_big_integer: bool = False,
+) -> str:
     """Return the statement that publishes a row.  ?1 is a JSON list with the values of `columns`, ?2 the payload.
 
     Args:
         queue_time: a column that gets the queue's time.
+        is_big_integer: whether the payload is only an integer beyond 64 bits.  ?3 is then [table, payload column].
     """
     names = [*columns, payload]
-    values = [f"?1->>{place}" for place in range(len(columns))] + ["?2"]
+    values = [f"?1->>{place}" for place in range(len(columns))] + [BIG_INTEGER if is_big_integer else "?2"]
     if queue_time is not None:
         names.append(queue_time)
         values.append(statements.table["now"])
@@ -436,6 +521,42 @@ def _required_index(table: str, kind: str, columns: list[str], where: str) -> Re
     condition = f" WHERE {where}" if where else ""
     create = f"CREATE INDEX {quote(f'{table}_{kind}')} ON {quote(table)}({listed}){condition}"
     return RequiredIndex(tuple(columns), where, create)
+
+
+def _due_at(inbox: Inbox) -> str:
+    """Return an expression for the time from which a row is neither delayed nor locked."""
+    columns = [inbox.roles[role] for role in ("retry_at", "locked_until") if inbox.has(role)]
+    # Adding 0 makes a number of seconds that are stored in a TEXT column.
+    times = [f"ifnull({quote(column)}{'' if column in inbox.iso_text else '+0'},0)" for column in columns]
+    return f"max({','.join(times)})" if len(times) > 1 else times[0]
+
+
+def _start_of_group(inbox: Inbox, prefix: str) -> str:
+    return f"substr({quote(inbox.roles['group'])},1,{len(prefix)})"
+
+
+def optional_indexes(address: Address) -> dict[str, str]:
+    """Return the statements that create the indexes for large backlogs.
+
+    `due` lets claims skip rows that wait. `prefix` has the rows of a prefix in order, if they run in parallel.
+    """
+    inbox, prefix = address.inbox, address.selection.prefix
+    where = f" WHERE {quote(inbox.roles['processed_at'])} IS NULL" if inbox.has("processed_at") else ""
+
+    def create(name: str, *columns: str) -> str:
+        return f"CREATE INDEX {quote(f'{inbox.table}_{name}')} ON {quote(inbox.table)}({','.join(columns)}){where}"
+
+    optional = {"due": create("due", _due_at(inbox))}
+    if prefix and not (inbox.fifo or inbox.exclusive):
+        order = [quote(inbox.roles[role]) for role in order_roles(inbox)]
+        optional["prefix"] = create(f"prefix{len(prefix)}", _start_of_group(inbox, prefix), *order)
+    return optional
+
+
+def find_same_index(create: str, rows: Sequence[Sequence[Any]]) -> str | None:
+    """Return the name of the index in the rows of `TABLE_INDEXES` that has this definition, or None."""
+    wanted = _normalise(create.partition("(")[2])
+    return next((str(name) for name, _, sql, *_ in rows if sql and _normalise(sql.partition("(")[2]) == wanted), None)
 
 
 def find_index(required: RequiredIndex, rows: Sequence[Sequence[Any]]) -> str | None:

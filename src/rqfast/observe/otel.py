@@ -35,7 +35,7 @@ except ModuleNotFoundError as _error:
     if (_error.name or "").partition(".")[0] != "opentelemetry":
         raise
     raise ModuleNotFoundError(
-        "rqfast.observe.otel needs opentelemetry-api: pip install 'rqfast[otel]'", name=_error.name
+        "rqfast.observe.otel needs opentelemetry-api: pip install '.[otel]' in rqfast's clone", name=_error.name
     ) from None
 
 from ..hooks import Event, Hooks, Sending
@@ -43,6 +43,11 @@ from ..messages import Header
 from ..worker.outcomes import FINAL_OUTCOMES
 
 __all__ = ["Metering", "Tracing"]
+
+# The buckets of histograms. The first are those of OpenTelemetry's messaging conventions, in seconds.
+DURATIONS = (0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10)
+WAITS = (*DURATIONS, 30, 60, 300, 900, 3600, 21600)
+ATTEMPTS = (1, 2, 3, 5, 10, 25, 100)
 
 NAME = "rqfast"
 DEFAULT = "default"
@@ -171,7 +176,14 @@ class Metering(Hooks):
 
     def __init__(self, meter_provider: MeterProvider | None = None) -> None:
         meter = metrics.get_meter(NAME, meter_provider=meter_provider)
-        count, measure = meter.create_counter, meter.create_histogram
+        count = meter.create_counter
+
+        def measure(name: str, unit: str, about: str, buckets: tuple[float, ...] = DURATIONS) -> metrics.Histogram:
+            try:
+                return meter.create_histogram(name, unit, about, explicit_bucket_boundaries_advisory=buckets)
+            except TypeError:  # OpenTelemetry before 1.30 takes buckets only from a view.
+                return meter.create_histogram(name, unit, about)
+
         self._sent = count("messaging.client.sent.messages", "{message}", "Number of messages sent to the queue.")
         self._consumed = count(
             "messaging.client.consumed.messages", "{message}", "Number of messages passed to a handler."
@@ -179,12 +191,12 @@ class Metering(Hooks):
         self._lost = count("messaging.rqfast.leases.lost", "{lease}", "Leases lost while a handler ran.")
         self._operation = measure("messaging.client.operation.duration", "s", "Duration of calls that publish.")
         self._processing = measure("messaging.process.duration", "s", "Duration of handlers.")
-        self._lag = measure("messaging.rqfast.lag", "s", "Time from publishing a message to its final outcome.")
+        self._lag = measure("messaging.rqfast.lag", "s", "Time from publishing a message to its final outcome.", WAITS)
         self._waited = measure(
-            "messaging.rqfast.claim.wait", "s", "How long a worker slot was free before it got a message."
+            "messaging.rqfast.claim.wait", "s", "How long a worker slot was free before it got a message.", WAITS
         )
         self._attempts = measure(
-            "messaging.rqfast.attempts", "{delivery}", "Deliveries of a message until its final outcome."
+            "messaging.rqfast.attempts", "{delivery}", "Deliveries of a message until its final outcome.", ATTEMPTS
         )
 
     def publishing(self, sending: Sending) -> Callable[[Sending], object]:

@@ -25,7 +25,8 @@ except ModuleNotFoundError as _error:
     if (_error.name or "").partition(".")[0] != "prometheus_client":
         raise
     raise ModuleNotFoundError(
-        "rqfast.observe.prometheus needs prometheus-client: pip install 'rqfast[prometheus]'", name=_error.name
+        "rqfast.observe.prometheus needs prometheus-client: pip install '.[prometheus]' in rqfast's clone",
+        name=_error.name,
     ) from None
 
 from ..hooks import Event, Hooks, Sending

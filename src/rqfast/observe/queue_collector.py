@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import REGISTRY, Collector, CollectorRegistry
 
-from .. import validation
+from .. import old_forms, validation
 from ..errors import ConfigError, RqfastError
 from ..messages import Stats
 from ..redaction import redact_options, redact_url
@@ -67,7 +67,7 @@ class QueueCollector(Collector):
         source, options = redact_url(source), redact_options(options)
         self._timeout = validation.option_seconds(timeout, "timeout")
         self._registry = registry
-        if isinstance(source, Transport):
+        if isinstance(source, Transport) and hasattr(source, "_options"):
             if options or tuple(queues) != (None,):
                 raise ConfigError("an open transport already has its options; pass neither queues= nor other options")
             self._readers: list[_StatsReader] = [_StatsReader(source._options.queue, source)]
@@ -109,6 +109,7 @@ class _StatsReader:
         self._open: tuple[Any, dict[str, Any]] = (url, {"queue": queue, "create": False} | (options or {}))
         self._transport: Transport[Any] | None = transport
         self._owns = transport is None
+        self._pid = os.getpid()
         self._lock = threading.Lock()
         self._reading: futures.Future[TimedStats] | None = None
         self._closed = False
@@ -116,6 +117,9 @@ class _StatsReader:
 
     def start(self) -> futures.Future[TimedStats]:
         """Start to read in a thread, unless the read of an earlier scrape is still running."""
+        if self._pid != os.getpid():
+            # A read that was running at a fork never ends in the child.
+            self._pid, self._lock, self._reading = os.getpid(), threading.Lock(), None
         with self._lock:
             if self._reading is None or self._reading.done():
                 self._reading = futures.Future()
@@ -185,12 +189,14 @@ def _families(readings: Sequence[tuple[str, TimedStats | None]]) -> list[Metric]
             "rqfast_oldest_running_age_seconds", "How long the oldest running message has been running. 0 if none is."
         ),
     }
+    for new, old in old_forms.AGES.items():
+        gauges[old] = gauge(f"rqfast_{old}_seconds", f"The same as rqfast_{new}_seconds.")
     for queue, reading in readings:
         up.add_metric([queue], 0.0 if reading is None else 1.0)
         if reading is None:
             continue
         seconds.add_metric([queue], reading.seconds)
-        for state, count in count_by_state(reading.stats).items():
+        for state, count in count_by_state(reading.stats, old=old_forms.ENABLED).items():
             messages.add_metric([queue, state], count)
         for name, family in gauges.items():
             family.add_metric([queue], float(getattr(reading.stats, name) or 0))

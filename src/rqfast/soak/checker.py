@@ -13,6 +13,7 @@
     changed   a message is delivered unchanged
     limit     a limit for all workers together is not exceeded
     stats     stats() agrees with the messages that were published and acknowledged
+    progress  a ready group that workers ask for is served within a number of turns (progress.py)
 
 The checker never guesses. A call with an unknown result may have been applied or not. Two concurrent calls may have
 been applied in either order.
@@ -27,12 +28,13 @@ from itertools import accumulate
 
 from .journal import DONE, LOST, REFUSED, SECOND, UNKNOWN, Call
 from .order import misnumbered, order_violations, unordered_publishes
-from .plan import LIMITED_PREFIX, MAX_RATE, MAX_RUNNING
+from .plan import LIMITED_PREFIX, MAX_RATE, RUNNING_LIMITS
+from .progress import starved_groups
 from .timelines import NEVER, MessageHistory, ObservedLease, QueueHistory
 
 RULES = (
     "lost", "left", "twice", "again", "two", "early", "fenced", "order", "attempts", "refused", "changed", "limit",
-    "stats",
+    "stats", "progress",
 )  # fmt: skip
 
 CLOCK_TOLERANCE = SECOND // 5
@@ -82,12 +84,17 @@ def check(
         tolerance: how much earlier than requested a lease may end, and how far off due times may be (ns). This covers
             network delays and coarse clocks.
         timeout: the timeout of a call (ns).
-        has_limit: the queue had the limit of plan.py from its beginning.
+        has_limit: the queue had the limits of plan.py from its beginning.
     """
     checker = _Checker(history, tolerance, timeout)
     checker.run()
     if has_limit:
-        checker.check_limit()
+        for prefix, most in RUNNING_LIMITS.items():
+            checker.check_running(prefix, most)
+        checker.check_rate()
+    for one in starved_groups(history, RUNNING_LIMITS if has_limit else (), timeout + LATE_REQUEST):
+        text = f"group {one.lease.held.group} was ready for {one.turns:,} turns, allowed are {one.allowed:,}"
+        checker.result.add("progress", text, one.first, one.lease.call)
     return checker.result
 
 
@@ -228,17 +235,28 @@ class _Checker:
             text = f"group {group}: {early.id} has seq {early.seq}, and {late.id}, published later, has seq {late.seq}"
             self._add("order", text, early.publishes[-1][0], late.publishes[0][0])
 
-    def check_limit(self) -> None:
-        """Check the number of groups that certainly ran at once, and of claims that were certainly in one period."""
-        messages = [one for one in self._history.messages.values() if one.group.startswith(LIMITED_PREFIX)]
-        leases = sorted((lease for message in messages for lease in message.leases), key=lambda lease: lease.since)
-        running: list[tuple[int, str, Call]] = []
-        for lease in leases:
-            running = [one for one in running if one[0] > lease.since and one[1] != lease.held.group]
-            running.append((lease.live_until(self._tolerance), lease.held.group, lease.call))
-            if len(running) > MAX_RUNNING and running[-1][0] > lease.since:
-                text = f"{len(running)} groups of {LIMITED_PREFIX}* ran at once, allowed are {MAX_RUNNING}"
-                self._add("limit", text, *(call for _, _, call in running))
+    def _leases_under(self, prefix: str) -> list[ObservedLease]:
+        messages = [one for one in self._history.messages.values() if one.group.startswith(prefix)]
+        return sorted((lease for message in messages for lease in message.leases), key=lambda lease: lease.since)
+
+    def check_running(self, prefix: str, most: int) -> None:
+        """Check the number of groups that certainly ran at once."""
+        running: dict[str, tuple[int, Call]] = {}
+        for lease in self._leases_under(prefix):
+            running[lease.held.group] = lease.live_until(self._tolerance), lease.call
+            if len(running) > most:
+                running = {group: one for group, one in running.items() if one[0] > lease.since}
+            if len(running) > most and lease.held.group in running:
+                text = f"{len(running)} groups of {prefix}* ran at once, allowed are {most}"
+                self._add("limit", text, *{id(call): call for _, call in running.values()}.values())
+
+    def check_rate(self) -> None:
+        """Check the number of claims that were certainly in one period. An unclaimed message does not count."""
+        leases = [
+            lease
+            for lease in self._leases_under(LIMITED_PREFIX)
+            if not any(one.kind == "unclaim" and one.may_be_applied for one in lease.settlements)
+        ]
         most, period = MAX_RATE
         # All messages that a claim takes from one group count once.
         calls = list({(id(lease.call), lease.held.group): lease.call for lease in leases}.values())

@@ -9,8 +9,8 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from itertools import count
+from dataclasses import dataclass, replace
+from itertools import accumulate, count
 from typing import Any, TypeVar
 
 import orjson
@@ -20,12 +20,14 @@ from ..database_url import parse_database_url
 from ..errors import OutcomeUnknown, Unavailable
 from ..transport.aio import AsyncTransport
 from ..transport.connect import connect, connect_async
+from ..transport.sync import Transport
 from ..worker.context import Context
 from ..worker.outcomes import Ack, Dead, Outcome, Retry, RetryAfter
 from ..worker.worker import Worker as SubscriptionWorker
 from .faults import SkewedClock
+from .forks import Forks
 from .journal import DONE, LOST, REFUSED, Journal, RunFolder
-from .plan import Plan
+from .plan import CLAIM_PREFIXES, LIMITED_PREFIX, LIMITED_SHARE, SUBSCRIBER_PREFIXES, Plan
 from .recorder import Item, RecordedTransport, Recorder
 
 log: logging.Logger = logging.getLogger("rqfast.soak")
@@ -42,6 +44,7 @@ MIXED_PARTS, MIXED_SIZE = 2, 8
 """A worker acknowledges most messages of a claim. It settles up to two parts of up to eight messages in other ways."""
 MIN_VISIBILITY = 0.1
 MAX_LATE = 8
+CHILD_PUBLISHES = 5
 OUTCOME_WEIGHTS = {"ack": 930, "retry": 20, "park": 12, "later": 15, "raise": 12, "dead": 6, "long": 5}
 """How often a subscriber's handler picks each outcome."""
 
@@ -99,14 +102,16 @@ def _run_blocking(job: Job, journal: Journal, folder: RunFolder) -> None:
             continue
         with transport:
             journal.write({"event": "ready"})
-            (Publisher if job.who.startswith("p") else Worker)(job, Recorder(job.who, transport, journal)).run()
+            if job.who.startswith("p"):
+                ForkingPublisher(job, transport, journal).run()
+            else:
+                Worker(job, Recorder(job.who, transport, journal)).run()
         return
 
 
 def transport_options(url: str, timeout: float) -> dict[str, Any]:
     """Return the options of a transport whose calls have this timeout (seconds)."""
-    is_rqlite = parse_database_url(url)[1]
-    return {"timeout": timeout, "connect_retries": 2, "retry_delay": 0.5} if is_rqlite else {"busy_timeout": timeout}
+    return parse_database_url(url).short_waits(1, timeout=timeout, busy_timeout=timeout)
 
 
 class _Client:
@@ -127,22 +132,28 @@ class Publisher(_Client):
         super().__init__(job)
         self._recorder = recorder
         self._ids = count(1)
+        limited = [group.startswith(LIMITED_PREFIX) for group in job.groups]
+        weight = LIMITED_SHARE / max(LIMITED_SHARE, sum(limited) * job.plan.publishers)
+        self._weights = list(accumulate(weight if is_limited else 1.0 for is_limited in limited))
 
     def run(self) -> None:
         while not self._folder.has_signal("drain"):
-            if self._folder.has_signal("slow"):
-                time.sleep(POLL_SECONDS)
-            elif self._random.random() < 0.3:
-                self._publish([self._item()], is_batch=False)
-            else:
-                size = max(1, round(self._random.choice(PUBLISH_SIZES) * self._plan.batch))
-                self._publish([self._item() for _ in range(size)], is_batch=True)
+            self._step()
+
+    def _step(self) -> None:
+        if self._folder.has_signal("slow"):
+            time.sleep(POLL_SECONDS)
+        elif self._random.random() < 0.3:
+            self._publish([self._item()], is_batch=False)
+        else:
+            size = max(1, round(self._random.choice(PUBLISH_SIZES) * self._plan.batch))
+            self._publish([self._item() for _ in range(size)], is_batch=True)
 
     def _item(self) -> Item:
         name = f"{self._job.who}#{next(self._ids)}"
         event = orjson.dumps({"text": "x" * self._random.randrange(64)})
         delay = round(self._random.uniform(0.02, 0.4), 3) if self._random.random() < 0.05 else 0.0
-        return Item(name, self._random.choice(self._job.groups), event, delay)
+        return Item(name, self._random.choices(self._job.groups, cum_weights=self._weights)[0], event, delay)
 
     def _publish(self, items: Sequence[Item], *, is_batch: bool) -> None:
         """Publish messages. Retry those that were not applied, and those that a dedup id makes safe to retry."""
@@ -155,6 +166,42 @@ class Publisher(_Client):
             if result != REFUSED and (not dedup or self._random.random() < 0.3):
                 return
             time.sleep(RETRY_SECONDS)
+
+
+class ForkingPublisher(Publisher):
+    """A publisher whose children publish next to it. Each child has its own journal."""
+
+    def __init__(self, job: Job, transport: Transport[Any], journal: Journal) -> None:
+        super().__init__(job, Recorder(job.who, transport, journal))
+        self._transport = transport
+        self._journal = journal
+        self._child = ""
+
+    def run(self) -> None:
+        forks, numbers = Forks(self._plan.fork_every), count(1)
+        while not self._folder.has_signal("drain"):
+            if forks.is_due:
+                self._record_child()
+                self._child = f"{self._job.who}-child{next(numbers)}"
+                forks.start(self._run_child)
+            self._step()
+        forks.join()
+        self._record_child()
+
+    def _record_child(self) -> None:
+        if self._child:
+            self._journal.write({"event": "child ended", "child": self._child})
+
+    def _run_child(self) -> None:
+        """Publish on the inherited transport. Stop at the first error, because the driver may be waiting."""
+        with Journal(self._folder.journal(self._child)) as journal:
+            child = Publisher(replace(self._job, who=self._child), Recorder(self._child, self._transport, journal))
+            for _ in range(CHILD_PUBLISHES):
+                if child._recorder.publish([child._item()], 1, dedup=False, is_batch=False)[0] != DONE:
+                    return
+                time.sleep(POLL_SECONDS)
+        if self._random.random() < 0.5:
+            self._transport.close()
 
 
 class Worker(_Client):
@@ -206,11 +253,12 @@ class Worker(_Client):
             self._ack_done()
         done = list(self._done.values())
         self._done.clear()
+        prefix = "" if draining else self._choose(CLAIM_PREFIXES)
         if len(done) <= 1 and self._random.random() < 0.3:
-            result, leases = self._recorder.claim(visibility, done[0] if done else None)
+            result, leases = self._recorder.claim(visibility, done[0] if done else None, prefix)
         else:
             limit = max(1, round(self._choose(CLAIM_SIZES) * self._plan.batch))
-            result, leases = self._recorder.claim_many(visibility, limit, done)
+            result, leases = self._recorder.claim_many(visibility, limit, done, prefix)
         if result == LOST and len(done) > 1:
             self._recorder.settle("ack_many", done)
         elif result not in (DONE, LOST):
@@ -283,7 +331,7 @@ class InjectedError(Exception):
 
 
 class Subscriber(_Client):
-    """Runs a `Worker` that subscribes to all groups until the signal "stop"."""
+    """Runs a `Worker` that subscribes to all groups or to a prefix, until the signal "stop"."""
 
     _draining = False
 
@@ -293,20 +341,26 @@ class Subscriber(_Client):
             return
         async with transport:
             journal.write({"event": "ready"})
-            RecordedTransport(transport, journal)
+            prefix = self._choose(SUBSCRIBER_PREFIXES)
+            RecordedTransport(transport, journal, prefix)
             plan = self._plan
             concurrency = max(1, min(plan.batch // 2, plan.groups // 8))  # Leave most groups to the workers.
             name = self._job.who
             worker = SubscriptionWorker(transport, name=name, concurrency=concurrency, visibility=plan.visibility)
-            worker.subscriber()(self._handle)
+            worker.subscriber(prefix=prefix or None)(self._handle)
             serving = asyncio.ensure_future(worker.serve())
+            forks = Forks(plan.fork_every)
             # Wait before looking for the signal, because `stop` has no effect before the worker runs.
             while not (await asyncio.wait((serving,), timeout=RETRY_SECONDS))[0]:
                 if self._folder.has_signal("stop"):
                     worker.stop()
                     break
                 self._draining = self._folder.has_signal("drain")
+                if forks.is_due:
+                    # The child only ends. The worker must keep its leases and its calls in flight.
+                    forks.start(lambda: None)
             await serving
+            forks.join()
 
     async def _open(self) -> AsyncTransport[Any] | None:
         plan = self._plan

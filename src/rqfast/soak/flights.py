@@ -11,7 +11,7 @@ from typing import Any
 
 import orjson
 
-from .plan import SoakError
+from .errors import SoakError
 from .recorder import Item
 
 FLIGHTS = "flights-20k.jsonl.gz"

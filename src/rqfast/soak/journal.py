@@ -15,14 +15,14 @@ from __future__ import annotations
 import multiprocessing
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
 import orjson
 
-from .plan import SoakError
+from .errors import SoakError
 
 SECOND = 1_000_000_000
 
@@ -99,6 +99,7 @@ class Call:
         seconds: the visibility of a claim or an extend, or the delay of a nack or a defer.
         limit: how many leases a claim asked for.
         count: the result of a redrive.
+        prefix: a claim asked only for the groups whose names begin with this.
     """
 
     who: str
@@ -114,6 +115,7 @@ class Call:
     limit: int = 0
     count: int = 0
     stats: RecordedStats | None = None
+    prefix: str = field(default="", kw_only=True)
 
     @property
     def kind(self) -> str:
@@ -221,6 +223,10 @@ class JournalMonitor:
             if "event" in line:
                 self.is_ready = True
                 self.error = line.get("error")
+                if "child" in line:
+                    child = JournalMonitor(self.path.with_stem(line["child"]))
+                    child.update()
+                    self.published += child.published
             elif line["ended"] is not None:
                 call = _call(line)
                 self.published += sum(sent.result == DONE for sent in call.sent)

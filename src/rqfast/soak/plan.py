@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ..errors import RqfastError
+from .errors import SoakError
 
 if TYPE_CHECKING:
     from .flights import MessageFile
@@ -17,10 +17,14 @@ MAX_PROCESSES = 64
 LIMITED_PREFIX = "g7"
 MAX_RUNNING = 4
 MAX_RATE = (100, 1.0)
-
-
-class SoakError(RqfastError):
-    """The run cannot start or finish, for example because the queue exists, or because a process ended."""
+# Together, they get at most as many messages as this many other groups. More would fill the backlog and stop the
+# publishers, so that the whole soak would run at the speed of this limit.
+LIMITED_SHARE = 22
+# How many groups may run under each limit. Of 2,000 groups, 111 begin with g7 and 1,111 with g1.
+RUNNING_LIMITS = {LIMITED_PREFIX: MAX_RUNNING, "g1": 200}
+# The prefixes of claims, with weights. They are wider than a limit, the same, narrower, and outside of all limits.
+CLAIM_PREFIXES = {"": 24, "g": 6, "g1": 4, "g7": 1, "g12": 2, "g71": 1, "g2": 2}
+SUBSCRIBER_PREFIXES = {"": 1, "g": 1, "g1": 1}
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +57,7 @@ class Plan:
     wrong_clocks: bool = False
     seed: int = 1
     keep: bool = False
+    fork_every: float = field(default=2.0, kw_only=True)
 
     def check(self) -> None:
         """Raise SoakError if the run is impossible."""

@@ -13,8 +13,8 @@ from multiprocessing.context import SpawnProcess
 from typing import Self
 
 from .clients import Job, run_client
+from .errors import SoakError
 from .journal import JournalMonitor, RunFolder
-from .plan import SoakError
 
 READY_SECONDS = 60.0
 KILL_SECONDS = 20.0

@@ -6,17 +6,20 @@ import asyncio
 import time
 import zlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from .._core import Lease
-from ..errors import LeaseLost, OutcomeUnknown, PublishIncomplete, Unavailable
+from .._core import ClaimFuture, Lease
+from ..errors import LeaseLost, OutcomeUnknown, PublishIncomplete, RqfastError, Unavailable
 from ..messages import Message, Stats, StoredMessage
 from ..transport.aio import AsyncTransport
 from ..transport.sync import Transport
 from .journal import DONE, LOST, REFUSED, UNKNOWN, Call, Held, Journal, RecordedStats, Sent, Settled
 
 WAIT_SECONDS = 0.1
+# A prefix often has no ready group. A long wait for it would take load off the queue.
+PREFIX_WAIT_SECONDS = 0.01
 
 
 class Item(NamedTuple):
@@ -56,16 +59,22 @@ class Recorder:
         call, _ = self._call("publish_many" if is_batch else "publish", publish, sent=_sent(items, trial))
         return call.result, sum(sent.result == DONE for sent in call.sent)
 
-    def claim(self, visibility: float, ack: Lease[Any] | None) -> tuple[str, list[Lease[Any]]]:
+    def claim(self, visibility: float, ack: Lease[Any] | None, prefix: str = "") -> tuple[str, list[Lease[Any]]]:
         """Claim a message. Return the result and the lease."""
-        claim = partial(self._transport.claim, self.who, visibility, wait=WAIT_SECONDS, ack=ack)
-        call, lease = self._call("claim", claim, seconds=visibility, limit=1, settled=_settled(_as_list(ack)))
+        claim = partial(self._transport.claim, self.who, visibility, ack=ack, **_claim_options(prefix))
+        call, lease = self._call(
+            "claim", claim, seconds=visibility, limit=1, prefix=prefix, settled=_settled(_as_list(ack))
+        )
         return call.result, _as_list(lease)
 
-    def claim_many(self, visibility: float, limit: int, ack: Sequence[Lease[Any]]) -> tuple[str, list[Lease[Any]]]:
+    def claim_many(
+        self, visibility: float, limit: int, ack: Sequence[Lease[Any]], prefix: str = ""
+    ) -> tuple[str, list[Lease[Any]]]:
         """Claim messages. Return the result and the leases."""
-        claim = partial(self._transport.claim_many, self.who, visibility, limit, wait=WAIT_SECONDS, ack=ack)
-        call, leases = self._call("claim_many", claim, seconds=visibility, limit=limit, settled=_settled(ack))
+        claim = partial(self._transport.claim_many, self.who, visibility, limit, ack=ack, **_claim_options(prefix))
+        call, leases = self._call(
+            "claim_many", claim, seconds=visibility, limit=limit, prefix=prefix, settled=_settled(ack)
+        )
         return call.result, _as_list(leases)
 
     def settle(self, method: str, leases: Sequence[Lease[Any]], *arguments: Any) -> str:
@@ -113,11 +122,14 @@ class RecordedTransport:
     """Records the claims and settlements that a `Worker` makes with an async transport.
 
     It replaces methods of the transport, and of the second transport with which the worker extends leases.
+    `prefix` is that of the worker's subscription.
     """
 
-    def __init__(self, transport: AsyncTransport[Any], journal: Journal) -> None:
+    def __init__(self, transport: AsyncTransport[Any], journal: Journal, prefix: str = "") -> None:
+        self._prefix = prefix
         self._journal = journal
         self._claims: dict[int, tuple[Call, asyncio.Future[Any]]] = {}
+        self._api = transport.worker_api
         self._replace_methods(transport)
 
     def _replace_methods(self, transport: AsyncTransport[Any]) -> None:
@@ -125,7 +137,8 @@ class RecordedTransport:
         replacements: list[tuple[Any, Callable[..., Any], tuple[str, ...]]] = [
             (transport, self._claim, ("claim", "claim_many")),
             (transport, self._settle, ("ack", "defer", "extend_many")),
-            (api, self._settle, ("nack", "dead_letter", "unclaim")),
+            (api, self._settle, ("nack", "dead_letter", "unclaim_unused")),
+            (api, self._claim_among, ("claim_among",)),
             (api, self._clone, ("clone",)),
         ]
         for target, replacement, names in replacements:
@@ -142,10 +155,25 @@ class RecordedTransport:
     ) -> asyncio.Future[Any]:
         _worker, visibility, limit, *_ = args
         call = self._journal.begin(name, seconds=visibility, limit=limit if name == "claim_many" else 1)
-        future = claim(*args, **options)
+        return self._watch(call, claim(*args, **options))
+
+    def _claim_among(
+        self, _name: str, claim: Callable[..., asyncio.Future[Any]], *args: Any, **options: Any
+    ) -> asyncio.Future[Any]:
+        _groups, _worker, visibility, limit, *_ = args
+        call = self._journal.begin("claim_many", seconds=visibility, limit=limit, prefix=self._prefix)
+        return self._watch(call, claim(*args, **options))
+
+    def _watch(self, call: Call, future: asyncio.Future[Any]) -> asyncio.Future[Any]:
         self._claims[call.n] = call, future
         future.add_done_callback(lambda _: self._end_claims())
-        return future
+        # A claim that the worker drops returns its messages by itself, which the journal must show too.
+        return ClaimFuture(future, self._return_dropped)
+
+    def _return_dropped(self, leases: list[Lease[Any]]) -> None:
+        with suppress(RqfastError):  # The transport is closed, so the leases expire.
+            for lease in leases:
+                self._api.unclaim_unused(lease)
 
     def _end_claims(self) -> None:
         for call, future in list(self._claims.values()):
@@ -158,6 +186,8 @@ class RecordedTransport:
     ) -> asyncio.Future[Any]:
         # The worker may settle a message before asyncio runs the callback of its claim. Record the claim first.
         self._end_claims()
+        if name == "unclaim_unused" or (name == "nack" and not kw.get("count", args[-1])):
+            name = "unclaim"  # The attempt does not count.
         call = self._journal.begin(name, settled=_settled(_as_list(leases)), seconds=_seconds(args))
         future = settle(leases, *args, **kw)
         future.add_done_callback(partial(self._end, call))
@@ -167,6 +197,10 @@ class RecordedTransport:
         error = asyncio.CancelledError() if future.cancelled() else future.exception()
         _add_result(call, None if error else future.result(), error)
         self._journal.write(call)
+
+
+def _claim_options(prefix: str) -> dict[str, Any]:
+    return {"wait": PREFIX_WAIT_SECONDS, "prefix": prefix} if prefix else {"wait": WAIT_SECONDS}
 
 
 def _add_result(call: Call, value: Any, error: BaseException | None) -> None:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from .. import __version__
+from .. import __version__, old_forms
 from .checker import RULES
 from .faults import LOST_REPLY
 from .run import Result
@@ -140,6 +140,7 @@ def _data(result: Result, missing: Sequence[str]) -> dict[str, Any]:
         "faults": {one.kind: one._asdict() for one in _count_faults(result) if one.kind != LOST_REPLY},
         "lost_replies": _lost_replies(result),
         "stalls": result.stalls,
+        **old_forms.soak_keys(result, missing),
     }
 
 

@@ -21,10 +21,11 @@ from ..transport.connect import connect
 from .checker import CheckResult, check
 from .clients import Job, transport_options
 from .coverage import Coverage, Rates, Stall, measure_coverage, measure_rates, measure_stalls
+from .errors import SoakError
 from .faults import CLOCKS_STEPPED, Fault, read_faults, steps_between
 from .flights import MessageFile
 from .journal import DONE, SECOND, Journal, RunFolder
-from .plan import LIMITED_PREFIX, MAX_RATE, MAX_RUNNING, Plan, SoakError
+from .plan import LIMITED_PREFIX, MAX_RATE, RUNNING_LIMITS, Plan
 from .processes import Kill, ProcessGroup
 from .recorder import Recorder
 from .schedules import Schedules
@@ -128,14 +129,14 @@ def create_queue(plan: Plan) -> None:
         raise SoakError(f"queue {plan.queue!r} already exists; choose the name of a new queue")
     with connect(plan.url, queue=plan.queue, **options) as transport:
         if plan.source is None:
-            transport.limit(LIMITED_PREFIX, MAX_RUNNING, rate=MAX_RATE)
+            for prefix, running in RUNNING_LIMITS.items():
+                transport.limit(prefix, running, rate=MAX_RATE if prefix == LIMITED_PREFIX else None)
 
 
 def _drop_queue(plan: Plan) -> None:
     """Drop the queue. An error is only logged, because it must not hide the result of the run."""
-    url, is_rqlite = parse_database_url(plan.url)
     try:
-        asyncio.run(drop_queue(url, is_rqlite, plan.queue))
+        asyncio.run(drop_queue(parse_database_url(plan.url), plan.queue))
     except RqfastError as error:
         log.warning("cannot drop queue %r: %s", plan.queue, error)
 

@@ -13,8 +13,8 @@ from ..errors import OutcomeUnknown, Unavailable
 from ..messages import ScheduleInfo
 from ..schedules import Rule
 from ..transport.sync import Transport
+from .errors import SoakError
 from .journal import DONE, SCHEDULE, UNKNOWN, Journal, Sent
-from .plan import SoakError
 from .recorder import run_id
 
 T = TypeVar("T")

@@ -2,35 +2,42 @@
 
 from __future__ import annotations
 
+import logging
 import uuid
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any
 
 from ..errors import QueueMissing, SchemaError
-from .names import INDEXES, TABLES, TRIGGERS, VIEWS, harel_prefix, is_shared
-from .remake import stored_definition
+from .definitions import all_names, definitions, with_column
+from .names import harel_prefix, is_shared, quote
+from .objects import (
+    ADDED_COLUMNS,
+    CURRENT,
+    LEGACY_TABLES,
+    LEGACY_TRIGGERS,
+    SCHEMA_STEPS,
+    Version,
+    legacy_table_columns,
+    required,
+)
 from .statements import Statements
 
-SCHEMA_VERSION = 4
+log: logging.Logger = logging.getLogger("rqfast")
 
-# The statements of schema.sql that each version after the first has added. A migration runs those that are missing.
-ADDED = {
-    2: ("messages_key", "dead_key", "m_key", "x_key"),
-    3: ("messages_error", "state_keep", "history", "h_done", "h_group", "h_key", "workers"),
-    4: (
-        "messages_expires", "m_expires", "state_next_timer", "schedules", "limits", "l_again", "limit_counts",
-        "limit_sizes", "limit_claims", "groups_waits_for", "g_wait", "keyed_drop", "keyed", "leased", "allowed",
-        "shown_drop", "shown", "steps",
-    ),
-}  # fmt: skip
+SCHEMA_VERSION = CURRENT.number
+NO_TABLES = Version(0)
 
 # Seconds between two checks for statistics on the queue's tables.
 STATISTICS_CLEANUP_INTERVAL = 3600.0
 
-_COLUMNS = {
-    "seq", "group_id", "event", "locked_by", "lock_expiry", "rank", "due", "attempts", "headers", "published_at",
-    "last_claimed_at", "priority", "ready_at", "turn", "paused", "key", "error",
-    "expires", "waits_for",
-}  # fmt: skip
+# The errors of an upgrade that another process has overtaken.
+_LOST_RACE = (
+    "UNIQUE constraint failed: rqfast_schema",
+    "NOT NULL constraint failed: rqfast_schema",
+    "duplicate column name: revision",
+    # An older rqfast has just created the registry.
+    "no such column: revision",
+)
 
 
 def is_missing(registry: Sequence[Sequence[object]], queue: str | None) -> bool:
@@ -38,58 +45,61 @@ def is_missing(registry: Sequence[Sequence[object]], queue: str | None) -> bool:
     return (queue or "") not in [row[0] for row in registry]
 
 
-def stored_version(registry: Sequence[Sequence[int | str]], queue: str | None, create: bool) -> int:
-    """Return the version of the tables of `queue`. 0 means that they must be created, or taken from the legacy client.
+def stored_version(registry: Sequence[Sequence[int | str]], queue: str | None, create: bool) -> Version:
+    """Return the version of the tables of `queue`. `NO_TABLES` means that they must be created or taken over.
 
-    `registry` has the rows of rqfast_schema, or none if there is no such table.
+    `registry` has the rows of `registry_versions`, or none if there is no registry.
 
     Raises:
         SchemaError: it is missing and `create` is False, or a newer rqfast made it.
     """
-    versions = {str(row[0]): int(row[1]) for row in registry}
+    versions = {str(row[0]): Version(*map(int, row[1:])) for row in registry}
     version = versions.get(queue or "")
     if version is None:
         if create:
-            return 0
+            return NO_TABLES
         if not versions:
             raise QueueMissing(f"{_describe_queue(queue)} does not exist; this database has no queues")
         there = ", ".join(name or "(default)" for name in versions)
         raise QueueMissing(f"{_describe_queue(queue)} is not in this database; queues that are: {there}")
-    if version > SCHEMA_VERSION:
+    if version.number > SCHEMA_VERSION:
         raise SchemaError(
-            f"{_describe_queue(queue)} has tables of version {version}, this rqfast knows {SCHEMA_VERSION}: "
+            f"{_describe_queue(queue)} has tables of version {version.number}, this rqfast knows {SCHEMA_VERSION}: "
             "upgrade rqfast in this process"
         )
     return version
 
 
-def check_version(registry: Sequence[Sequence[int | str]], queue: str | None) -> None:
-    """Check that a command can use the tables of `queue` as they are.
-
-    Raises:
-        SchemaError: the queue is missing, or its tables have another version.
-    """
-    version = stored_version(registry, queue, create=False)
-    if version != SCHEMA_VERSION:
-        raise SchemaError(
-            f"{_describe_queue(queue)} has tables of version {version}, this rqfast needs {SCHEMA_VERSION}: run "
-            "`rqfast schema upgrade`"
-        )
+def needs_upgrade(version: Version) -> bool:
+    """Return True if this rqfast must change tables of `version` before it uses them."""
+    return version < CURRENT
 
 
-def check_harel(prefixes: Iterable[object], queue: str | None) -> None:
+def harel_in_use(prefix: object) -> str:
+    """Return a query that gives 1 if harel's tables with this prefix hold a message."""
+    table = f"{prefix}_transport_messages"
+    return f"SELECT EXISTS(SELECT 1 FROM {quote(table)})"
+
+
+def check_harel(prefixes: Iterable[object], used: Sequence[object], queue: str | None, create: bool) -> None:
     """Check a queue that does not exist yet against harel's tables in the same database.
+
+    Args:
+        used: the prefixes whose tables hold messages. Empty tables cause only a warning.
 
     Raises:
         SchemaError: harel's workers use another queue, so this would be a second one.
     """
-    found = [str(prefix) for prefix in prefixes]
+    found = [str(prefix) for prefix in (*used, *prefixes)]
     if queue is None and found:
-        raise SchemaError(
+        advice = (
             f"this database has no default queue of rqfast, but the queue of harel in {found[0]}_transport_messages. "
             f'To use that queue, pass prefix="{found[0]}" (--queue prefix:{found[0]} on the command line). '
             'For a queue of its own, pass a name such as queue="orders"'
         )
+        if used or not create:
+            raise SchemaError(advice)
+        log.warning("%s. The tables of harel are empty, so the default queue is created next to them", advice)
     wanted = harel_prefix(queue)
     if wanted is not None and wanted not in found:
         # SQLite ignores the case of table names, but our comparisons do not.
@@ -98,44 +108,79 @@ def check_harel(prefixes: Iterable[object], queue: str | None) -> None:
                 raise SchemaError(f'the tables of harel in this database begin with {prefix}: pass prefix="{prefix}"')
 
 
+def existing_query(statements: Statements) -> list[Any]:
+    """Return the query for the names that `upgrade_statements` takes as `existing`."""
+    return [statements.opening["existing"], all_names(statements)]
+
+
 def upgrade_statements(
-    statements: Statements, queue: str | None, version: int = 0, *, beside_old: bool = True, in_file: bool = False
+    statements: Statements,
+    queue: str | None,
+    version: Version = NO_TABLES,
+    existing: Collection[str] = (),
+    *,
+    beside_old: bool = True,
+    in_file: bool = False,
 ) -> list[list[object]]:
     """Return the transaction that creates the tables of a queue, or upgrades them from `version`.
 
-    Its first statement changes the registry. It fails if another process was faster.
+    It changes the registry first, which fails if another process was faster.
 
     Args:
-        beside_old: legacy workers may use the queue. Add triggers that keep them in order.
+        existing: the result of `existing_query`.
+        beside_old: legacy workers may use a new queue. Add triggers that keep them in order.
         in_file: the queue is in a SQLite file.
     """
-    if version:
-        added = [name for number, names in ADDED.items() if number > version for name in names]
-        first: list[list[object]] = [[statements.opening["registry_step"], queue or "", version, SCHEMA_VERSION]]
-        return first + [[statements.schema[name]] for name in added]
-    parameters: dict[str, list[object]] = {"registry_add": [queue or "", SCHEMA_VERSION]}
-    compat = statements.file_compat if in_file else statements.compat
-    made = _creating(statements, beside_old and is_shared(queue))
-    if beside_old:
-        made |= compat
-    return [[text, *parameters.get(name, [])] for name, text in made.items()]
+    schema, opening, name = statements.schema, statements.opening, queue or ""
+    registry: list[list[object]] = [[with_column(schema["registry"], schema["registry_revision"])]]
+    if "rqfast_schema.version" in existing and "rqfast_schema.revision" not in existing:
+        registry.append([schema["registry_revision"]])
+    if version == NO_TABLES:
+        registry.append([schema["registry_add"], name, SCHEMA_VERSION])
+        texts = _creating(statements, beside_old and is_shared(queue), in_file)
+    else:
+        count = sum(not one.startswith("rqfast_schema.") for one in existing)
+        registry.append([opening["registry_step"], name, version.number, SCHEMA_VERSION])
+        registry.append([opening["existing_guard"], all_names(statements), count, name])
+        texts = _upgrading(statements, version, existing, in_file)
+    registry.append([opening["revision_step"], name, version.revision, CURRENT.revision])
+    return registry + [[text] for text in texts]
 
 
-def _creating(statements: Statements, beside_old: bool) -> dict[str, str]:
+def _creating(statements: Statements, beside_old: bool, in_file: bool) -> list[str]:
     """Return the statements that create a queue. New tables get all their columns at once.
 
     Each ALTER TABLE reads the schema of the whole database, which takes long if there are many queues. So only tables
     that the legacy client may have created are altered.
     """
-    altered = ("messages", "groups") if beside_old else ()
-    made: dict[str, str] = {}
-    for name, text in statements.schema.items():
-        if text.startswith("ALTER TABLE"):
-            if name.startswith(altered):
-                made[name] = text
-        else:
-            made[name] = stored_definition(statements, name) if name in TABLES and name not in altered else text
-    return made
+    altered = LEGACY_TABLES if beside_old else ()
+    texts = {name: text for name, text in statements.schema.items() if not name.startswith("registry")}
+    for column in ADDED_COLUMNS:
+        if column.table not in altered:
+            texts[column.table] = with_column(texts[column.table], texts.pop(column.statement))
+    if beside_old:
+        texts |= statements.file_compat if in_file else statements.compat
+    # An older rqfast that drops a queue leaves the views and tables of later revisions behind.
+    left_behind = [one.drop for one in definitions(statements) if one.declared.since.revision]
+    return [*left_behind, *texts.values()]
+
+
+def _upgrading(statements: Statements, version: Version, existing: Collection[str], in_file: bool) -> list[str]:
+    """Return the statements that add what is newer than `version`, and replace what has changed since."""
+    newer = [
+        one for one in definitions(statements, CURRENT, existing, in_file=in_file) if one.declared.changed > version
+    ]
+    # A table exists only if it was left behind, see `_creating`.
+    texts = [
+        one.drop
+        for one in newer
+        if one.declared.kind != "table" or (one.declared.since > version and one.declared.since.revision)
+    ]
+    texts += [statements.schema[name] for name, since in SCHEMA_STEPS.items() if since > version]
+    for one in newer:
+        if one.declared.is_optional and (one.name in existing or statements.names[one.declared.comes_with] in existing):
+            texts.append(one.text)
+    return texts
 
 
 def identifying(statements: Statements) -> list[list[object]]:
@@ -145,22 +190,22 @@ def identifying(statements: Statements) -> list[list[object]]:
 
 def lost_race(text: str) -> bool:
     """Return True if `upgrade_statements` failed because another process was faster."""
-    return "rqfast_schema" in text and ("UNIQUE" in text or "NOT NULL" in text)
+    return any(error in text for error in _LOST_RACE)
 
 
 def expected(statements: Statements) -> list[str]:
-    """Return the names of the tables, indexes and views."""
-    return [statements.names[name] for name in (*TABLES, *INDEXES, *VIEWS)]
+    """Return the names of the objects that every queue has."""
+    return [statements.names[one.name] for one in required()]
 
 
 def triggers(statements: Statements) -> list[str]:
     """Return the names of the triggers that keep legacy workers in order."""
-    return [statements.names[name] for name in TRIGGERS]
+    return [statements.names[name] for name in LEGACY_TRIGGERS]
 
 
-def missing_columns(columns: Iterable[object]) -> list[str]:
+def missing_columns(columns: Iterable[object], version: Version = CURRENT) -> list[str]:
     """Return the required columns that are not in `columns`."""
-    return sorted(_COLUMNS - {str(name) for name in columns})
+    return sorted(legacy_table_columns(version) - {str(name) for name in columns})
 
 
 def check_complete(
@@ -172,7 +217,7 @@ def check_complete(
     """
     there = {str(name) for name in objects}
     missing = [name for name in expected(statements) if name not in there]
-    tables = {statements.names[name] for name in TABLES}
+    tables = {statements.names[one.name] for one in required() if one.kind == "table"}
     no_columns = [f"column {name}" for name in missing_columns(columns)]
     if missing or no_columns:
         held = bool(no_columns or tables.intersection(missing))

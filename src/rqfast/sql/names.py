@@ -5,47 +5,13 @@ from __future__ import annotations
 import re
 
 from ..errors import ConfigError
+from .objects import NUMBER, OBJECTS
 
 _QUEUE = re.compile(r"[a-z][a-z0-9_]{0,23}")
 # The same check as in harel, but without the names of rqfast's and SQLite's tables.
 _PREFIX = re.compile(r"(?!rqfast|sqlite)[a-z_][a-z0-9_]{0,29}", re.IGNORECASE | re.ASCII)
 # The queue in harel's tables is called "prefix:harel", in the registry as well as for operators.
 _IN_HAREL = "prefix:"
-
-TABLES = (
-    "messages", "groups", "state", "lane", "dedup", "dead", "history", "workers", "schedules", "limits", "limit_counts",
-    "limit_sizes", "limit_claims", "steps",
-)  # fmt: skip
-INDEXES = (
-    "m_head",
-    "m_lock",
-    "g_ready",
-    "g_pri",
-    "g_due",
-    "d_until",
-    "x_group",
-    "m_key",
-    "x_key",
-    "h_done",
-    "h_group",
-    "h_key",
-    "m_expires",
-    "l_again",
-    "g_wait",
-)
-# Created by the first call that needs it, so no queue has to have it.
-LATER_INDEXES = ("d_seq",)
-# Created when the history is turned on.
-HISTORY_TRIGGERS = ("history_add", "history_prune")
-# Created by the first call that sets a limit.
-LIMIT_TRIGGERS = ("limit_claim", "limit_refuse", "limit_log", "limit_drop", "limit_free", "limit_old")
-# Created with the first saved step.
-STEPS_TRIGGERS = ("steps_drop",)
-VIEWS = ("any", "high", "keyed", "leased", "allowed", "served", "stamped", "shown")
-# Only for queues that legacy workers can reach: the default queue, and those in harel's tables.
-TRIGGERS = (
-    "old_publish", "old_group", "old_claim", "old_nack", "old_ack", "old_held", "old_run", "old_done", "old_drain",
-)  # fmt: skip
 
 
 def check_queue(queue: str | None) -> str | None:
@@ -110,8 +76,7 @@ def table_names(queue: str | None) -> dict[str, str]:
     """
     harel = harel_prefix(queue)
     prefix = "rqfast_" if queue is None else f"rqfast_{queue}_" if harel is None else f"rqfast__{harel}_"
-    later = (*LATER_INDEXES, *HISTORY_TRIGGERS, *LIMIT_TRIGGERS, *STEPS_TRIGGERS)
-    names = {name: prefix + name for name in (*TABLES, *INDEXES, *VIEWS, *TRIGGERS, *later)}
+    names = {name: prefix + name + (f"_{NUMBER}" if one.is_numbered else "") for name, one in OBJECTS.items()}
     if queue is None:
         names["messages"], names["groups"] = "messages", "groups"
     elif harel is not None:

@@ -5,22 +5,68 @@
 SELECT count(*) FROM sqlite_master WHERE type='table' AND name='rqfast_schema'
 
 -- name: harel_there
--- The prefixes of harel's tables, from version 0.7 on. (19 is the length of "_transport_messages".)
-SELECT substr(m.name,1,length(m.name)-19) FROM sqlite_master m WHERE m.type='table' AND m.name GLOB '?*_transport_messages'
-AND EXISTS(SELECT 1 FROM sqlite_master g WHERE g.name=substr(m.name,1,length(m.name)-19)||'_transport_groups') ORDER BY m.name
+-- The prefixes of harel's tables, from version 0.7 on.
+SELECT substr(m.name,1,length(m.name)-19)  -- without "_transport_messages"
+FROM sqlite_master m
+WHERE m.type='table' AND m.name GLOB '?*_transport_messages'
+    AND EXISTS(SELECT 1 FROM sqlite_master g WHERE g.name=substr(m.name,1,length(m.name)-19)||'_transport_groups')
+ORDER BY m.name
 
 -- name: registry_read
 -- The queues here and their schema versions.
 SELECT queue,version FROM rqfast_schema ORDER BY queue LIMIT 10000
 
+-- name: registry_has
+-- parameters: queue
+-- 1 if the queue ?1 is here. NULL means any queue.
+SELECT EXISTS(SELECT 1 FROM rqfast_schema WHERE queue=coalesce(:queue,queue))
+
+-- name: registry_versions
+-- The same with their revisions. An older registry has no such column. The name then means the 0 of the outer query.
+SELECT queue,version,(SELECT revision FROM rqfast_schema stored WHERE stored.queue=fallback.queue)
+FROM (SELECT queue,version,0 AS revision FROM rqfast_schema) fallback
+ORDER BY queue LIMIT 10000
+
 -- name: registry_step
--- The first statement of a migration from version ?2 to ?3. If another process was faster, NOT NULL fails and rolls
--- everything back.
-UPDATE rqfast_schema SET version=iif(version=?2,?3,NULL) WHERE queue=?1
+-- parameters: queue, old, new
+-- Start an upgrade. If another process was faster, NOT NULL fails and rolls everything back.
+UPDATE rqfast_schema SET version=iif(version=:old,:new,NULL) WHERE queue=:queue
+
+-- name: revision_step
+-- parameters: queue, old, new
+-- The same for the revision.
+UPDATE rqfast_schema SET revision=iif(revision=:old,:new,NULL) WHERE queue=:queue
+
+-- fragment: of_queue
+-- The objects that have one of the names, and the indexes and triggers on them.
+FROM sqlite_master
+WHERE (name IN (SELECT value FROM json_each(:names)) OR tbl_name IN (SELECT value FROM json_each(:names)))
+
+-- name: existing
+-- parameters: names
+-- What an upgrade depends on: the objects of the queue, and the columns of the registry.
+SELECT name {of_queue}
+UNION ALL SELECT 'rqfast_schema.'||name FROM pragma_table_info('rqfast_schema')
+
+-- name: existing_guard
+-- parameters: names, count, queue
+-- Fail like registry_step if a running client has created or dropped an optional object since they were read.
+UPDATE rqfast_schema SET version=NULL WHERE queue=:queue AND :count<>(SELECT count(*) {of_queue})
+
+-- name: definitions
+-- parameters: names
+-- The stored texts of the queue's objects.
+SELECT name,sql {of_queue} ORDER BY name
+
+-- name: object_missing
+-- parameters: name
+-- The header `needed if` of the object is added to this.
+SELECT NOT EXISTS(SELECT 1 FROM sqlite_master WHERE name=:name)
 
 -- name: objects
--- The names in list ?1 that exist.
-SELECT name FROM sqlite_master WHERE name IN (SELECT value FROM json_each(?1)) ORDER BY name
+-- parameters: names
+-- Which of these names exist.
+SELECT name FROM sqlite_master WHERE name IN (SELECT value FROM json_each(:names)) ORDER BY name
 
 -- name: columns
 -- Columns of the two tables shared with legacy clients.
@@ -28,30 +74,35 @@ SELECT name FROM pragma_table_info('{messages_raw}') UNION ALL SELECT name FROM 
 
 -- name: old_leases
 -- Live leases of legacy workers, by the queue's time.
-SELECT count(*) FROM {messages} INDEXED BY {m_lock} WHERE locked_by IS NOT NULL AND locked_by NOT GLOB '~*' AND locked_by<>'__parked__' AND lock_expiry>={t}
+SELECT count(*) FROM {messages} INDEXED BY {m_lock}
+WHERE locked_by IS NOT NULL AND locked_by NOT GLOB {OUR_TOKEN} AND locked_by<>{PARKED} AND lock_expiry>={t}
 
 -- fragment: held
 -- True if a jump of the queue's time would affect a lease, a parked message or a delay.
-(EXISTS(SELECT 1 FROM {messages} INDEXED BY {m_lock} WHERE locked_by IS NOT NULL)
-OR EXISTS(SELECT 1 FROM {groups} INDEXED BY {g_due} WHERE ready_at<>0 AND ready_at<9e15))
+(
+    EXISTS(SELECT 1 FROM {messages} INDEXED BY {m_lock} WHERE locked_by IS NOT NULL)
+    OR EXISTS(SELECT 1 FROM {groups} INDEXED BY {g_due} WHERE ready_at<>0 AND ready_at<{PAUSED})
+)
 
 -- name: clock
 -- The queue's time, the anchor of this boot, and whether a jump would affect anything.
 SELECT t, boot, boot_t, {held} FROM {state}
 
 -- name: clock_jump
--- Skip idle time from ?1 to ?2, unless t has changed. ?3 allows it while something is held.
-UPDATE {state} SET t=?2 WHERE t=?1 AND (?3 OR NOT {held})
+-- parameters: seen, now, even_if_held
+-- Skip idle time, unless another client has moved t.
+UPDATE {state} SET t=:now WHERE t=:seen AND (:even_if_held OR NOT {held})
 
 -- name: server_wall
 -- The wall clock of the answering node. Read at level weak, so it never enters the Raft log.
 SELECT unixepoch('subsec')
 
 -- name: boot_anchor
--- ?1 identifies this boot of the machine, ?2 is the queue's time at its start. So all processes of a machine share
--- one zero point, whatever their wall clocks say. The first one sets it. Others replace only ?3, the anchor they
--- read.
-UPDATE {state} SET boot=?1, boot_t=?2 WHERE boot IS NOT ?1 OR boot_t=?3
+-- parameters: boot_id, time_at_boot, seen_anchor
+-- Give all processes of a machine one zero point, whatever their wall clocks say.
+UPDATE {state} SET boot=:boot_id, boot_t=:time_at_boot
+WHERE boot IS NOT :boot_id  -- The first process after a boot sets it.
+    OR boot_t=:seen_anchor  -- Others replace only what they have read.
 
 -- name: statistics_there
 -- rqlite runs PRAGMA optimize once a day. Statistics of a nearly empty queue later cause plans that read whole
@@ -59,35 +110,40 @@ UPDATE {state} SET boot=?1, boot_t=?2 WHERE boot IS NOT ?1 OR boot_t=?3
 SELECT count(*) FROM sqlite_master WHERE type='table' AND name='sqlite_stat1'
 
 -- name: statistics_read
--- ?1 lists the tables.
-SELECT count(*) FROM sqlite_stat1 WHERE tbl IN (SELECT value FROM json_each(?1))
+-- parameters: tables
+SELECT count(*) FROM sqlite_stat1 WHERE tbl IN (SELECT value FROM json_each(:tables))
 
 -- name: statistics_delete
-DELETE FROM sqlite_stat1 WHERE tbl IN (SELECT value FROM json_each(?1))
+-- parameters: tables
+DELETE FROM sqlite_stat1 WHERE tbl IN (SELECT value FROM json_each(:tables))
 
 -- name: statistics_reload
 -- Make the writing connection forget old statistics.
 ANALYZE sqlite_schema
 
 -- name: lane_numbers
+-- parameters: lanes
 -- The numbers of the last requests of these lanes.
-SELECT lane, n FROM {lane} WHERE lane IN (SELECT value FROM json_each(?1))
+SELECT lane, n FROM {lane} WHERE lane IN (SELECT value FROM json_each(:lanes))
 
 -- name: identity_table
--- One row for all queues of the database. It tells this database from that of a stray node (backends/rqlite/identity.py).
+-- One row for all queues. It tells this database from that of a stray node (backends/rqlite/identity.py).
 CREATE TABLE IF NOT EXISTS rqfast_database(one INTEGER PRIMARY KEY CHECK(one=1), id TEXT NOT NULL)
 
 -- name: identity_add
--- ?1 is a random text of the client. If several clients do this at once, the first one wins.
-INSERT OR IGNORE INTO rqfast_database(one,id) VALUES(1,?1)
+-- parameters: random_id
+-- If several clients do this at once, the first one wins.
+INSERT OR IGNORE INTO rqfast_database(one,id) VALUES(1,:random_id)
 
 -- name: identity_read
 SELECT id FROM rqfast_database
 
 -- name: identity_and_table
--- The same, and whether this database has the table ?1.
-SELECT id, EXISTS(SELECT 1 FROM sqlite_master WHERE name=?1) FROM rqfast_database
+-- parameters: table
+-- The same, and whether this database has the table.
+SELECT id, EXISTS(SELECT 1 FROM sqlite_master WHERE name=:table) FROM rqfast_database
 
 -- name: identity_guard
--- The last statement of a write. NOT NULL fails and rolls everything back unless ?1 is the database's identity.
-INSERT INTO rqfast_database(one,id) SELECT 1,NULL WHERE NOT EXISTS(SELECT 1 FROM rqfast_database WHERE id=?1)
+-- parameters: identity
+-- The last statement of a write. In another database, NOT NULL fails and rolls everything back.
+INSERT INTO rqfast_database(one,id) SELECT 1,NULL WHERE NOT EXISTS(SELECT 1 FROM rqfast_database WHERE id=:identity)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from .names import quote
+
 RESULTS_TABLE = """
 CREATE TABLE IF NOT EXISTS rqfast_results(id TEXT PRIMARY KEY, result TEXT NOT NULL, done_at REAL NOT NULL);
 CREATE INDEX IF NOT EXISTS rqfast_results_done_at ON rqfast_results(done_at)
@@ -23,3 +25,8 @@ def save_result(task: str, result: str, now: float, keep: float) -> list[list[An
             now - keep,
         ],
     ]
+
+
+def waiting_task(messages: str) -> str:
+    """Return the query for a task by its id. It runs in the user's transaction, which alone sees a new task."""
+    return f"SELECT event FROM {quote(messages)} WHERE key=?"

@@ -1,42 +1,49 @@
 -- Parts of statements on user tables. The inbox package adds the rest.
 --
--- Names and rules are those of queue.sql. ?1 is the lane.
+-- parameters: lane
 
 -- name: outcome
--- Same as in queue.sql. One more column is appended.
-UPDATE {state} SET busy=0 RETURNING {of_lane},t,(paused=0 AND {any_ready})-1+{extra_hint}
+-- Same as in queue/outcome.sql. One more column is appended.
+UPDATE {state} SET busy=0 RETURNING {of_lane},t,{plain_hint}
 
 -- name: outcome_again
 -- The same, read after a lost reply, with a simple hint. One more column and this_lane are appended.
-SELECT json_array(n,base,json(lost_a),json(lost_n)),{t},(SELECT paused=0 AND {any_ready} FROM {state})-1
+SELECT {results},{t},(SELECT paused=0 AND {any_ready} FROM {state})-1
 
 -- name: picked
 -- A JSON list of the ids that a claim picked.
-(SELECT picked FROM {lane} WHERE lane=?1)
+{noted(picked)}
 
 -- name: pick
 -- An expression in brackets is appended.
 UPDATE {lane} SET picked=
 
+-- name: note_interrupted
+-- A JSON list is appended: the picked ids whose last lease has expired. Only operating calls use upto otherwise.
+UPDATE {lane} SET upto=
+
+-- name: interrupted
+{noted(upto)}
+
 -- name: lose
 UPDATE {lane} SET lost_n=
 
 -- name: lost
-(SELECT value FROM json_each((SELECT lost_n FROM {lane} WHERE lane=?1)))
+{lost_others}
 
 -- name: lost_list
-(SELECT lost_n FROM {lane} WHERE lane=?1)
+{noted(lost_n)}
 
 -- name: now
 -- The queue's time.
-(SELECT t FROM {state})
+{t}
 
 -- name: turn
 -- Rises with every claim.
-(SELECT turn FROM {state})
+{turn}
 
 -- name: where_lane
-WHERE lane=?1
+WHERE lane=:lane
 
 -- name: this_lane
-FROM {lane} WHERE lane=?1
+FROM {lane} WHERE lane=:lane

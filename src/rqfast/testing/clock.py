@@ -8,7 +8,7 @@ from .. import validation
 from ..inbox.publish import to_iso8601
 from ..inbox.table import Inbox
 from ..sql.names import quote
-from ..worker.user_sql import Database
+from ..transport.user_sql import Database
 
 
 class Clock:

@@ -11,7 +11,7 @@ from typing import Any
 
 from ..errors import ConfigError
 from ..hooks import Event, Hooks
-from ..worker.outcomes import FINAL_OUTCOMES, Counts, HandlerAsleep, as_outcome
+from ..worker.outcomes import FINAL_OUTCOMES, Counts, as_outcome
 from ..worker.run import WorkerRun
 from ..worker.subscription import Subscription
 
@@ -62,6 +62,7 @@ class DeliveryLog(Hooks):
         self.ends: list[Event] = []
         self.version: int = 0
         self._tries: Counter[Any] = Counter()
+        self._running: dict[tuple[str, Any], tuple[Handled, Any]] = {}
         self._on_change = on_change
 
     def _changed(self) -> None:
@@ -73,6 +74,13 @@ class DeliveryLog(Hooks):
     def claimed(self, event: Event) -> None:
         """See `Hooks.claimed`."""
         self._changed()
+
+    def handled(self, event: Event) -> None:
+        """Correct the outcome if a sleep, a timeout or a step has decided it, and not the handler."""
+        found = self._running.pop((event.subscription, event.seq), None)
+        if found is not None:
+            handled, context = found
+            handled.outcome = context._running.asleep or event.error or handled.outcome
 
     def settled(self, event: Event) -> None:
         """See `Hooks.settled`."""
@@ -109,6 +117,8 @@ class DeliveryLog(Hooks):
             for item, one in zip(payloads, contexts, strict=True)
         ]
         self.deliveries += deliveries
+        for handled, one in zip(deliveries, contexts, strict=True):
+            self._running[subscription.name, one.id] = handled, one
         self._tries.update((subscription.name, one.id) for one in contexts)
         self._changed()
         return deliveries
@@ -132,7 +142,7 @@ class DeliveryLog(Hooks):
 
     def _record_error(self, deliveries: list[Handled], error: BaseException) -> None:
         for delivery in deliveries:
-            delivery.outcome = error.outcome if isinstance(error, HandlerAsleep) else error
+            delivery.outcome = error
         self._changed()
 
     # -- reading ------------------------------------------------------------------------------------------

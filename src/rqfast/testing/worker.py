@@ -12,17 +12,19 @@ from typing import Any, Self, TypeVar
 from .. import validation
 from ..dispatch import notify
 from ..dispatch.blocking_loop import LoopThread
-from ..errors import ConfigError, RqfastError
+from ..errors import ConfigError, RqfastError, SchemaError
 from ..inbox.publish import table_key
 from ..inbox.table import Inbox, as_address
-from ..messages import GroupInfo, Header
+from ..messages import GroupInfo, Header, StoredMessage
+from ..sql import Statements
+from ..sql.names import check_queue
 from ..transport.aio import AsyncTransport
 from ..transport.connect import connect_async
+from ..transport.user_sql import Database
 from ..worker.delivery import Delivery
 from ..worker.inbox_source import InboxSource
 from ..worker.outcomes import Counts
 from ..worker.run import WorkerRun
-from ..worker.user_sql import Database
 from ..worker.worker import Worker
 from .clock import Clock, next_due
 from .record import Deliveries, DeliveryLog
@@ -208,8 +210,19 @@ class TestWorker(Deliveries):
             self.clock.now = max(self.clock.now, next_due) + CLOCK_STEP
             self._log.clock_moved()
             await self._run.lease_renewer.renew_due()
+            ignoring -= self._time_out()
             await self._worker_transport.worker_api.run_timers()
             self._wake()
+
+    def _time_out(self) -> set[Delivery]:
+        """Apply `timeout=` by the test's clock. Return the messages whose handlers were cancelled."""
+        cancelled = set()
+        for one in self._active():
+            if one.time_limit and not one.is_overdue and one.time_limit[0] <= self.clock.now + CLOCK_TOLERANCE:
+                one.time_limit[1]()
+                if one.subscription.signature.is_async:
+                    cancelled.add(one.task)
+        return {one for one in self._active() if one.task in cancelled}
 
     async def idle(self) -> None:
         """Wait until all messages that can be handled without moving the clock are settled.
@@ -220,6 +233,21 @@ class TestWorker(Deliveries):
         await self._worker_transport.worker_api.run_timers()
         self._wake()
         await self._idle(frozenset(), self._loop.time() + self.timeout, "")
+
+    async def peek(self, group_id: str, limit: int = 10, *, queue: str | None = None) -> list[StoredMessage[Any]]:
+        """Return the first messages of a group, as `Transport.peek` does.
+
+        Args:
+            queue: another queue, into which a handler has published with `Message(queue=)`.
+        """
+        if queue is None:
+            return await self.transport.peek(group_id, limit)
+        admin = copy(self.transport._admin)
+        admin._statements = Statements(check_queue(queue or None))
+        try:
+            return await self.transport._read(admin.peek(group_id, limit))
+        except SchemaError:  # The first message creates the queue.
+            return []
 
     def _wake(self) -> None:
         key = self._worker_transport.worker_api.key
@@ -292,14 +320,31 @@ class TestWorker(Deliveries):
                 if isinstance(one.source, InboxSource) and not one.paused and await one.source.has_work():
                     return False
         ignored = {one.message.group_id for one in ignoring if one in self._active()}
-        busy = {one.group_id for one in await self._groups() if self._is_runnable(one)} - ignored
+        groups = await self._groups()
+        if any(one.state == "ready" for one in groups) and await self._pass_edge(groups):
+            self._wake()
+            return False
+        busy = {one.group_id for one in groups if self._is_runnable(one)} - ignored
         busy |= {one.message.group_id for one in self._active() if one not in ignoring}
         return version == self._log.version and (group_id not in busy if group_id is not None else not busy)
+
+    async def _pass_edge(self, groups: list[GroupInfo]) -> bool:
+        """Move the clock past a moment in which a limit cannot serve its ready groups. Return whether it was one.
+
+        That is the very end of a delay, and the first millisecond after the period of a rate.
+        """
+        api, now = self.transport.worker_api, self.clock.now
+        (rows,) = await api.read(["lines_due"], [[api.statements.operate["lines_due"], now, now + 2 * CLOCK_TOLERANCE]])
+        edges = [row[0] for row in rows] + [now for one in groups if one.state == "retrying" and one.until == now]
+        if edges:
+            self.clock.now = max(self.clock.now, *edges) + CLOCK_STEP
+        return bool(edges)
 
     async def _next_due(self) -> float:
         """Return when the next message becomes due, or the next lease has to be extended."""
         times = [one.until for one in await self._groups() if not self._is_runnable(one)]
         times += [self.clock.now + one.visibility / 2 + CLOCK_STEP for one in self._run.consumers if one.active]
+        times += [one.time_limit[0] for one in self._active() if one.time_limit and not one.is_overdue]
         times.append(await self._worker_transport.worker_api.next_timer())
         for inbox in self._inboxes():
             times.append(await next_due(inbox, self.database, self.transport.worker_api.now()))
@@ -375,6 +420,10 @@ class BlockingTest(Deliveries):
     def idle(self) -> None:
         """See `TestWorker.idle`."""
         self.run(self._test.idle())
+
+    def peek(self, group_id: str, limit: int = 10, *, queue: str | None = None) -> list[StoredMessage[Any]]:
+        """See `TestWorker.peek`."""
+        return self.run(self._test.peek(group_id, limit, queue=queue))
 
     def run(self, work: Awaitable[T]) -> T:
         """Run a coroutine on the handlers' loop and return its result, as in `test.run(worker.pause("sync"))`."""

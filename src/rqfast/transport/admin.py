@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections import Counter
 from collections.abc import Callable
 from operator import attrgetter
@@ -9,12 +10,11 @@ from typing import Any, TypeVar
 
 import orjson
 
-from .. import validation
-from .._core import FIELDS, AdminOperation, Publish, check_id, worker_of_token
-from ..backends.base import Query, Rows
+from .. import old_forms, validation
+from .._core import FIELDS, AdminOperation, Publish, check_id, load_json, worker_of_token
+from ..backends.base import Query, QueueInfo, Rows
 from ..errors import InvalidMessage
 from ..group_filter import prefix_upper_bound
-from ..inbox.publish import QueueInfo
 from ..messages import (
     DeadLetter,
     FoundMessage,
@@ -28,10 +28,12 @@ from ..messages import (
 )
 from ..schedules import Rule, run_now
 
+log: logging.Logger = logging.getLogger("rqfast")
+
 R = TypeVar("R")
 
 PARKED = "__parked__"
-STATES = ("ready", "running", "retrying", "delayed", "paused")
+STATES = ("ready", "running", "retrying", "delayed", "paused", "sleeping", "failing")
 ORDERS = ("oldest", "depth", "attempts", "name", "blocked")
 # The maximum number of claims in a rate. The queue stores the time of each.
 MAX_CLAIMS = 100_000
@@ -41,8 +43,11 @@ SORTS_LAST = (1 << 63) - 1
 NOT_BLOCKED = 1 << 62
 # The position after the columns of all stored messages: the fields, attempts, due time, priority, error and steps.
 _MORE = len(FIELDS) + 5
-# The first page of the history starts before this time and id.
-_NEWEST = (9e15, SORTS_LAST)
+# The first page of the history or of the newest dead letters starts before this time and id.
+NEWEST = (9e15, SORTS_LAST)
+
+# Marks an overdue handler in the list "serves" of a worker's report. Older clients refuse a report with new keys.
+OVERDUE = "overdue handler "
 
 
 def _discard(count: int) -> None:
@@ -60,6 +65,7 @@ class AdminFactory:
 
     def __init__(self, queue: QueueInfo, decode: Callable[[str], Any]) -> None:
         self._now = queue.now
+        self._time_of_day = queue.clock.time_of_day
         self._statements = queue.statements
         self._decode = decode
 
@@ -92,6 +98,12 @@ class AdminFactory:
     def limit(self, prefix: Any, running: Any, rate: Any) -> AdminOperation[None]:
         """Set or remove a limit."""
         beginning = "" if prefix == "" else check_id(prefix, "prefix")
+        if beginning.endswith("*"):
+            meant = beginning.rstrip("*")
+            groups = f"all groups that begin with {meant!r}" if meant else "all groups"
+            log.warning(
+                "* is no wildcard in the limit %r, it only matches a *. For %s, pass %r.", prefix, groups, meant
+            )
         if running is None and rate is None:
             return AdminOperation("end_limit", _discard, [beginning])
         most = None if running is None else validation.at_least_one(running, "running")
@@ -99,19 +111,20 @@ class AdminFactory:
         operation = "limit" if rate is None else "limit_rate"
         return AdminOperation(operation, _discard, [beginning, prefix_upper_bound(beginning), most, claims, period])
 
-    def purge(self, group_id: Any, everything: Any, history: Any) -> AdminOperation[int]:
+    def purge(self, group_id: Any, everything: Any, history: Any, up_to: Any = None) -> AdminOperation[int]:
+        last = None if up_to is None else validation.integer(up_to, "up_to")
         validation.boolean(everything, "everything")
         if group_id is not None:
             if everything:
                 raise InvalidMessage("pass either group_id or everything=True, not both", "everything")
-            return AdminOperation("purge_history" if history else "purge", int, check_id(group_id, "group_id"))
+            return AdminOperation("purge_history" if history else "purge", int, [check_id(group_id, "group_id"), last])
         if history:
             raise InvalidMessage("history=True needs a group; keep_history(None) deletes the whole history", "history")
         if not everything:
             raise InvalidMessage(
                 "purge without a group removes all messages; pass everything=True to confirm", "everything"
             )
-        return AdminOperation("purge_queue", int)
+        return AdminOperation("purge_queue", int, [None, last])
 
     def redrive(self, group_id: Any, seqs: Any, limit: Any) -> AdminOperation[int]:
         group = None if group_id is None else check_id(group_id, "group_id")
@@ -125,7 +138,7 @@ class AdminFactory:
 
     def schedule(self, name: Any, rule: Rule, run: Publish) -> AdminOperation[None]:
         """Store a schedule. `run` has the group and the event."""
-        next_at = rule.next_after(int(self._now()))
+        next_at = rule.next_after(int(self._time_of_day()))
         row = [check_id(name, "name"), next_at, run.group, run.text, rule.encode()]
         return AdminOperation("schedule", _discard, [row])
 
@@ -135,7 +148,7 @@ class AdminFactory:
 
     def run_schedule(self, name: Any) -> AdminOperation[bool]:
         """Publish a run now."""
-        run = run_now(check_id(name, "name"), self._now())
+        run = run_now(check_id(name, "name"), self._now(), self._time_of_day())
         return AdminOperation("run_timers", bool, [[name, None, None, [run]]])
 
     # -- reads --------------------------------------------------------------------------------------------
@@ -151,6 +164,8 @@ class AdminFactory:
         return self._query(_stats, *([name, now] for name in names))
 
     def groups(self, state: Any, order: Any, limit: Any, after: Any, prefix: Any) -> Query[list[GroupInfo]]:
+        old_words = old_forms.ENABLED or str(state) in old_forms.STATES.values()
+        state = old_forms.current_state(state)
         if state is not None:
             validation.validate_choice(state, STATES, "state")
         validation.validate_choice(order, ORDERS, "order")
@@ -171,7 +186,7 @@ class AdminFactory:
                 raise InvalidMessage(
                     f"after: group {name!r} does not exist any more; pass its GroupInfo instead", "after"
                 )
-            return [_group(row) for row in rows[0]]
+            return [_group(row, old_words) for row in rows[0]]
 
         return self._query(answer, page, *check)
 
@@ -199,25 +214,29 @@ class AdminFactory:
         def answer(rows: list[Rows]) -> list[FoundMessage[Any]]:
             found = [self._found(row) for row in rows[0]]
             for row in rows[1]:
-                reason, died_at = row[_MORE:]
-                found.append(FoundMessage(**self._stored(row), state="dead", reason=reason, done_at=float(died_at)))
+                reason, died_at, traceback = row[_MORE:]
+                death = {"reason": reason, "done_at": float(died_at), "traceback": traceback}
+                found.append(FoundMessage(**self._stored(row), state="dead", **death))
             there = {message.seq for message in found}
-            found += [message for message in map(self._past, rows[2]) if message.seq not in there]
-            return sorted(found, key=attrgetter("seq"))[:most]
+            handled = [message for message in map(self._past, rows[2]) if message.seq not in there]
+            return (sorted(found[:most], key=attrgetter("seq")) + handled)[:most]
 
         return self._query(
             answer,
             [f"find{end}", self._now(), wanted, most],
-            [f"find_dead{end}", wanted, -1, most],
-            ["history_key" if seq is None else "history_seq", self._now(), *_NEWEST, most, wanted],
+            [f"find_dead{end}", wanted, most],
+            ["history_key" if seq is None else "history_seq", self._now(), *NEWEST, most, wanted],
         )
 
     def _found(self, row: list[Any]) -> FoundMessage[Any]:
-        state, token, expires = row[_MORE:]
+        state, token, expires, reached, sleeping = row[_MORE:]
+        limited_by = reached if state == "ready" else None
         return FoundMessage(
             **self._stored(row),
             expires_at=_time(expires),
-            state=state,
+            state=state if limited_by is None else "delayed",
+            limited_by=limited_by,
+            sleeping=bool(sleeping),
             worker_id=worker_of_token(token) if state == "running" else None,
         )
 
@@ -234,7 +253,7 @@ class AdminFactory:
     def history(self, group_id: Any, limit: Any, before: Any) -> Query[list[FoundMessage[Any]]]:
         if before is not None and (not isinstance(before, FoundMessage) or before.done_at is None):
             raise TypeError("before must be a message that history() has returned")
-        start = _NEWEST if before is None else (before.done_at, before.seq)
+        start = NEWEST if before is None else (before.done_at, before.seq)
         page = ["history_all", self._now(), *start, validation.validate_page_size(limit)]
         if group_id is not None:
             page = ["history_group", *page[1:], _as_json_list(check_id(group_id, "group_id"))]
@@ -250,7 +269,7 @@ class AdminFactory:
         def answer(rows: list[Rows]) -> list[WorkerInfo]:
             held = Counter(worker_of_token(token) for (token,) in rows[1])
             return [
-                WorkerInfo(name, float(started_at), float(seen_at), holds=held[name], **orjson.loads(about))
+                WorkerInfo(name, float(started_at), float(seen_at), holds=held[name], **_about_worker(about))
                 for name, started_at, seen_at, about in rows[0]
             ]
 
@@ -267,21 +286,29 @@ class AdminFactory:
 
         return self._query(answer, ["limits", self._now()])
 
-    def dead_letters(self, group_id: Any, limit: Any, after: Any) -> Query[list[DeadLetter[Any]]]:
-        group = None if group_id is None else check_id(group_id, "group_id")
-        page = [
-            "dead_all" if group is None else "dead_group",
-            _as_json_list(group),
-            validation.integer(after, "after"),
-            validation.validate_page_size(limit),
+    def dead_letters(
+        self, group_id: Any, limit: Any, after: Any, prefix: Any = None, newest_first: Any = False, before: Any = None
+    ) -> Query[list[DeadLetter[Any]]]:
+        bounds, size = group_bounds(group_id, prefix), validation.validate_page_size(limit)
+        after = validation.integer(after, "after")
+        if before is not None and not isinstance(before, DeadLetter):
+            raise TypeError(f"before must be a DeadLetter, got {type(before).__name__}")
+        if validation.boolean(newest_first, "newest_first") or before is not None:
+            if after:
+                raise InvalidMessage("with the newest first, pass before= instead of after=", "after")
+            start = NEWEST if before is None else (before.died_at, before.seq)
+            return self._query(self.letters, ["dead_newest", bounds, *start, size])
+        if group_id is None:
+            return self._query(self.letters, ["dead_all", bounds, after, size])
+        return self._query(self.letters, ["dead_group", _as_json_list(group_id), after, size])
+
+    def letters(self, results: list[Rows]) -> list[DeadLetter[Any]]:
+        """Convert the rows of statements that read dead letters."""
+        return [
+            DeadLetter(**self._stored(row), reason=row[_MORE], died_at=float(row[_MORE + 1]), traceback=row[_MORE + 2])
+            for rows in results
+            for row in rows
         ]
-
-        def answer(rows: list[Rows]) -> list[DeadLetter[Any]]:
-            return [
-                DeadLetter(**self._stored(row), reason=row[_MORE], died_at=float(row[_MORE + 1])) for row in rows[0]
-            ]
-
-        return self._query(answer, page)
 
     def _stored(self, row: list[Any]) -> dict[str, Any]:
         """Return the arguments of `StoredMessage`."""
@@ -302,6 +329,18 @@ class AdminFactory:
         }
 
 
+def group_bounds(group_id: Any, prefix: Any) -> str | None:
+    """Return the range of names that has only this group, or the groups with this prefix. None means all groups."""
+    if group_id is not None and prefix is not None:
+        raise InvalidMessage("pass either group_id or prefix, not both", "prefix")
+    if group_id is not None:
+        # No name contains a NUL, so none lies between these two.
+        return orjson.dumps([check_id(group_id, "group_id"), group_id + "\x01"]).decode()
+    if prefix in (None, ""):
+        return None
+    return orjson.dumps([check_id(prefix, "prefix"), prefix_upper_bound(prefix)]).decode()
+
+
 def _time(value: float | None) -> float | None:
     return None if value is None else float(value)
 
@@ -317,7 +356,7 @@ def _rate(value: Any) -> tuple[int, float]:
 
 def _steps(rows: str | None) -> dict[str, Step]:
     found = [
-        Step(name, None if result is None else orjson.loads(result), float(done_at))
+        Step(name, None if result is None else load_json(result), float(done_at))
         for name, result, done_at in orjson.loads(rows or "[]")
     ]
     return {step.name: step for step in sorted(found, key=attrgetter("done_at", "name"))}
@@ -329,14 +368,14 @@ def _as_json_list(name: str | None) -> str | None:
 
 
 def _stats(rows: list[Rows]) -> Stats:
-    (messages, delayed, now, dead), (running, since, retrying) = rows[0][0], rows[1][0]
-    (ready, due), (groups, paused, queue_paused, keep, workers) = rows[2][0], rows[3][0]
+    (messages, delayed, now, dead), (running, since, retrying, in_work, sleeping) = rows[0][0], rows[1][0]
+    (ready, due, limited), (groups, paused, queue_paused, keep, workers) = rows[2][0], rows[3][0]
     return Stats(
         messages=messages,
         ready=ready,
         running=running,
         retrying=retrying,
-        delayed=delayed,
+        delayed=delayed + limited,
         paused=groups if queue_paused else paused,
         dead=dead,
         groups=groups,
@@ -345,11 +384,22 @@ def _stats(rows: list[Rows]) -> Stats:
         queue_paused=bool(queue_paused),
         history_seconds=_time(keep),
         workers=workers,
+        in_work=in_work,
+        sleeping=sleeping,
     )
 
 
 def _age(now: float, since: float | None) -> float | None:
     return None if since is None else max(0.0, float(now - since))
+
+
+def _about_worker(text: str) -> dict[str, Any]:
+    about = orjson.loads(text)
+    return {
+        **about,
+        "serves": [one for one in about["serves"] if not one.startswith(OVERDUE)],
+        "overdue": [one.removeprefix(OVERDUE) for one in about["serves"] if one.startswith(OVERDUE)],
+    }
 
 
 def _schedule(row: list[Any]) -> ScheduleInfo:
@@ -368,13 +418,14 @@ def _schedule(row: list[Any]) -> ScheduleInfo:
     )
 
 
-def _group(row: list[Any]) -> GroupInfo:
-    group_id, state, priority, depth, seq, attempts, published_at, due, token, held_until, now = row
+def _group(row: list[Any], old_words: bool = False) -> GroupInfo:
+    group_id, state, priority, depth, seq, attempts, published_at, due, token, held_until, now, *more = row
+    limited_by, free_at, sleeping = more
     held = held_until is not None and held_until >= now
-    until = held_until if held else due if state == "delayed" else None
+    until = held_until if held else (free_at or due) if state == "delayed" else None
     return GroupInfo(
         group_id=group_id,
-        state=state,
+        state=old_forms.STATES.get(state, state) if old_words else state,
         until=_time(until),
         depth=depth,
         priority=priority,
@@ -382,6 +433,8 @@ def _group(row: list[Any]) -> GroupInfo:
         head_attempts=attempts or 0,
         worker_id=worker_of_token(token) if held and token != PARKED else None,
         oldest_age=_age(now, published_at),
+        limited_by=limited_by,
+        sleeping=bool(sleeping),
     )
 
 
@@ -391,7 +444,8 @@ def _sort_key(group: GroupInfo, order: str) -> int:
         return 0
     if order == "blocked":
         seq = NOT_BLOCKED - 1 if group.head_seq is None else group.head_seq
-        return seq if group.state in ("paused", "retrying") else NOT_BLOCKED + seq
+        is_blocked = group.state == "paused" or (group.state == "retrying" and not group.sleeping)
+        return seq if is_blocked else NOT_BLOCKED + seq
     if order == "oldest":
         return SORTS_LAST if group.head_seq is None else group.head_seq
     return -group.depth if order == "depth" else -group.head_attempts

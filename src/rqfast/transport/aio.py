@@ -7,7 +7,7 @@ import logging
 from array import array
 from asyncio import Future
 from collections.abc import AsyncIterable, Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from datetime import timedelta
+from datetime import timedelta, tzinfo
 from functools import cached_property, partial
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeAlias, TypeVar
@@ -17,7 +17,6 @@ from .._core import EXTEND, Claim, Lease, Operation, Settlement, Transaction
 from ..backends.base import Backend, Query
 from ..call_future import CallFuture, TaskFuture, marked_as_coroutine_functions, wait_until_done
 from ..dispatch.async_dispatcher import Dispatcher
-from ..dispatch.claim_ahead import LeaseBuffer
 from ..dispatch.in_flight_limit import TaskBacklog
 from ..dispatch.publish_many import PublishStream
 from ..errors import Closed, LeaseLost, RqfastError
@@ -37,6 +36,7 @@ from ..messages import (
     StoredMessage,
     WorkerInfo,
 )
+from ..old_forms import TransportType
 from ..options import TransportOptions
 from ..redaction import repr_of
 from ..schedules import Rule
@@ -52,7 +52,7 @@ Batches: TypeAlias = PublishStream[Future[list[Any]]]
 
 
 @marked_as_coroutine_functions
-class AsyncTransport(Generic[T]):
+class AsyncTransport(Generic[T], metaclass=TransportType):
     """A queue for asyncio, with the same methods as `Transport`.
 
     A method starts its call at once and returns a future, so calls happen in the order in which you make them. Await
@@ -60,7 +60,9 @@ class AsyncTransport(Generic[T]):
     itself raises errors about its arguments, and `Closed`. A transport belongs to the event loop that first uses it.
     """
 
-    def __init__(self, options: TransportOptions, backend: Backend) -> None:
+    def __init__(self, options: TransportOptions | None = None, backend: Backend | None = None) -> None:
+        if options is None or backend is None:
+            return  # A user's subclass, such as a fake, brings its own methods.
         self._options = options
         self._backend = backend
         self._dispatcher = Dispatcher(backend, options)
@@ -76,6 +78,8 @@ class AsyncTransport(Generic[T]):
         return repr_of(self, lambda: f"{self._backend.location} queue={self._options.queue!r}")
 
     def __str__(self) -> str:
+        if not hasattr(self, "_backend"):
+            return repr(self)
         queue, where = self._options.queue, self._backend.location
         return f"the default queue of {where}" if queue is None else f"queue {queue} in {where}"
 
@@ -296,8 +300,8 @@ class AsyncTransport(Generic[T]):
         `asyncio.shield` and finished tasks keep the result. If you cancel those, the message waits for its lease to
         end.
         """
-        if self._options.claim_ahead > 1 and group_id is None and prefix is None:
-            call = self._operations.claim(worker_id, visibility, 1, min_priority, wait, wants_list=False)
+        if self._options.claim_ahead > 1 and group_id is None:
+            call = self._operations.claim(worker_id, visibility, 1, min_priority, wait, None, prefix, wants_list=False)
             return self._claim_ahead(call, None if ack is None else self.ack(ack))
         if (ack is None or self._on_lost is None) and group_id is None and prefix is None:
             # The fast path takes only claims that do not wait.
@@ -308,26 +312,22 @@ class AsyncTransport(Generic[T]):
         return self._dispatcher.claim(call, [] if ack is None else [self._operations.ack(ack)], self._on_lost)
 
     def _claim_ahead(self, call: Claim, acked: CallFuture[None] | None) -> CallFuture[Lease[T] | None]:
-        """Return a lease that was claimed ahead. See `LeaseBuffer`."""
-        buffer = self._dispatcher.claim_ahead.buffer_for(call)
-        lease = buffer.take() if acked is None or self._options.ack_soon else None
+        """Return a lease that was claimed ahead."""
+        lease = self._dispatcher.claim_ahead.take(call) if acked is None or self._options.ack_soon else None
         if lease is None:
-            return self._dispatcher.run(self._refill_and_claim, buffer, call, acked)
-        if buffer.needs_refill():
-            buffer.refill()
+            return self._dispatcher.run(self._refill_and_claim, call, acked)
         taken: CallFuture[Lease[T] | None] = self._dispatcher.new_future()
         taken.set_result(lease)
         return taken
 
-    async def _refill_and_claim(
-        self, buffer: LeaseBuffer, call: Claim, acked: CallFuture[None] | None
-    ) -> Lease[T] | None:
+    async def _refill_and_claim(self, call: Claim, acked: CallFuture[None] | None) -> Lease[T] | None:
         if acked is not None:
             await acked
-        lease = buffer.take()
+        ahead = self._dispatcher.claim_ahead
+        lease = ahead.take(call)
         if lease is None:
-            await buffer.filled()
-            lease = buffer.take()
+            await ahead.fill(call)
+            lease = ahead.take(call)
         if lease is None:
             # An ack in the background may make the next message of its group ready.
             await self._backlog.wait()
@@ -419,7 +419,7 @@ class AsyncTransport(Generic[T]):
         self, lease: Lease[Any], name: str, result: Any = None, visibility: Duration = 30.0
     ) -> CallFuture[None]:
         """See `Transport.save_step`."""
-        return self._settle(*self._operations.save_step(lease, name, result, visibility))
+        return NoResultFuture(self._settle(*self._operations.save_step(lease, name, result, visibility)))
 
     def steps(self, lease: Lease[Any]) -> CallFuture[dict[str, Step]]:
         """See `Transport.steps`."""
@@ -543,9 +543,11 @@ class AsyncTransport(Generic[T]):
         """See `Transport.resume`."""
         return self._dispatcher.submit(self._admin.pause(group_id, "resume"))
 
-    def purge(self, group_id: str | None = None, *, everything: bool = False, history: bool = False) -> CallFuture[int]:
+    def purge(
+        self, group_id: str | None = None, *, everything: bool = False, history: bool = False, up_to: int | None = None
+    ) -> CallFuture[int]:
         """See `Transport.purge`."""
-        return self._dispatcher.submit(self._admin.purge(group_id, everything, history))
+        return self._dispatcher.submit(self._admin.purge(group_id, everything, history, up_to))
 
     def limit(
         self, prefix: str, running: int | None = None, *, rate: tuple[int, Duration] | None = None
@@ -574,7 +576,7 @@ class AsyncTransport(Generic[T]):
         group_id: str,
         event: Any = None,
         *,
-        tz: str | None = None,
+        tz: str | tzinfo | None = None,
         catch_up: str = "last",
     ) -> CallFuture[None]:
         """See `Transport.schedule`."""
@@ -606,10 +608,17 @@ class AsyncTransport(Generic[T]):
         return self._read(self._admin.workers())
 
     def dead_letters(
-        self, group_id: str | None = None, *, limit: int = 100, after: int = 0
+        self,
+        group_id: str | None = None,
+        *,
+        limit: int = 100,
+        after: int = 0,
+        prefix: str | None = None,
+        newest_first: bool = False,
+        before: DeadLetter[Any] | None = None,
     ) -> CallFuture[list[DeadLetter[T]]]:
         """See `Transport.dead_letters`."""
-        return self._read(self._admin.dead_letters(group_id, limit, after))
+        return self._read(self._admin.dead_letters(group_id, limit, after, prefix, newest_first, before))
 
     def redrive(
         self, group_id: str | None = None, *, seqs: Iterable[int] | None = None, limit: int | None = None
@@ -664,6 +673,15 @@ class AsyncTransport(Generic[T]):
 def _log_soon(error: Exception) -> None:
     """Log a lost lease in the next iteration of the event loop, because log handlers can fail."""
     asyncio.get_running_loop().call_soon(log.warning, "%s", error)
+
+
+class NoResultFuture(TaskFuture[None]):
+    """The future of a call that returns None, whatever its operation returns."""
+
+    __slots__ = ()
+
+    def set_result(self, result: object, /) -> None:
+        super().set_result(None)
 
 
 class LenientFuture(TaskFuture[Any]):

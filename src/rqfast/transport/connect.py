@@ -55,11 +55,11 @@ def connect(
         1
     """
     url = redact_url(url)
-    url, is_rqlite = parse_database_url(url)
+    where = parse_database_url(url)
     options = redact_options(options)
     hook_set = HookSet(validate_hooks(hooks))
-    kind: Any = RqliteTransport if is_rqlite else SqliteTransport
-    transport: Transport[T] = kind.from_url(url, decode=decode, **options)
+    kind: Any = RqliteTransport if where.is_rqlite else SqliteTransport
+    transport: Transport[T] = kind.from_url(where.url, decode=decode, **options)
     return _add_hooks(transport, hook_set)
 
 
@@ -77,20 +77,21 @@ def connect_async(
         ...     await t.publish("customer-7", {"total": 3})
     """
     url = redact_url(url)
-    url, is_rqlite = parse_database_url(url)
+    where = parse_database_url(url)
     options = redact_options(options)
     hook_set = HookSet(validate_hooks(hooks))
-    kind: Any = AsyncRqliteTransport if is_rqlite else AsyncSqliteTransport
-    connection: PendingConnection[AsyncTransport[T]] = kind.from_url(url, decode=decode, **options)
+    kind: Any = AsyncRqliteTransport if where.is_rqlite else AsyncSqliteTransport
+    connection: PendingConnection[AsyncTransport[T]] = kind.from_url(where.url, decode=decode, **options)
     return PendingConnection(lambda: _add_hooks(connection.make(), hook_set))
 
 
 def make_backend(url: str | os.PathLike[str] | None, **options: Any) -> Backend:
     """Return the backend of a queue, not yet open. See `connect` for the arguments."""
-    url, is_rqlite = parse_database_url(url)
-    if is_rqlite:
-        return rqlite.make_backend(AsyncRqliteTransport, url, options.pop("timeout", 10.0), options)[1]
-    return sqlite.make_backend("AsyncSqliteTransport", url, options)[1]
+    url = redact_url(url)
+    where = parse_database_url(url)
+    if where.is_rqlite:
+        return rqlite.make_backend(AsyncRqliteTransport, where.url, options.pop("timeout", 10.0), options)[1]
+    return sqlite.make_backend("AsyncSqliteTransport", where.url, options)[1]
 
 
 def _add_hooks(transport: Q, hook_set: HookSet) -> Q:

@@ -11,11 +11,12 @@ from operator import attrgetter
 from typing import Any
 
 from .. import _core, validation
+from ..backends.base import QueueInfo
 from ..dispatch.combined_results import accurate_error
 from ..dispatch.publish_many import MAX_SIZE
 from ..errors import ConfigError, InvalidMessage, LeaseLost, RqfastError
 from ..group_filter import GroupFilter
-from ..inbox.publish import PreparedRow, QueueInfo, prepare_row
+from ..inbox.publish import PreparedRow, prepare_row
 from ..messages import Message
 from ..options import TransportOptions, default_worker_id
 from ..sql.names import check_queue
@@ -27,6 +28,9 @@ _fields_of = attrgetter(*Message.__match_args__)
 
 # What `if_waiting` can be, in the order of the core's numbers.
 IF_WAITING = ("skip", "replace")
+
+# The name of `step_add` in errors. It counts as a statement of the user, so its failure spares the rest of a batch.
+STEP_ADD = "with_statements (step_add)"
 
 
 class OperationFactory:
@@ -236,7 +240,21 @@ class OperationFactory:
         """Create a lease extension, and the transaction that saves a step with it."""
         call = self.extend(lease, visibility)
         step = _core.check_id(name, "name")
-        return call, self.with_step(call, ["step_save", lease.seq, step, validation.step_result(step, result)])
+        return call, self.with_step(call, ["step_save", lease.seq, step, self.encode_step(step, result)])
+
+    def encode_step(self, name: str, result: Any) -> str:
+        """Return the result of a step as JSON."""
+        return validation.step_result(name, result, self._encode)
+
+    def commit_step(
+        self, call: _core.Settlement, name: str, result: Any, publish: Iterable[Any], with_statements: Any
+    ) -> _core.Transaction:
+        """Return a transaction of a settlement, a new step, and its effects. It fails as a whole if the step exists."""
+        texts, prepare = self.queue.statements.operate, self.queue.prepare_statement
+        add = [texts["step_add"], call.lease.seq, name, validation.step_result(name, result)]
+        own = [("steps_drop", prepare([texts["steps_drop"]])), (STEP_ADD, prepare(add))]
+        publishes, statements, others = self.additions(publish, with_statements)
+        return _core.Transaction([call], publishes, own + statements, notifies=others)
 
     def with_step(self, call: _core.Settlement, save: list[Any]) -> _core.Transaction:
         """Return a transaction of a settlement and the statement that saves a step, `[name, *parameters]`.

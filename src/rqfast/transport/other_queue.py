@@ -16,9 +16,9 @@ LANE = "other-queue"
 
 
 @cache
-def _statements_of(queue: str | None) -> tuple[dict[str, str], StatementTexts]:
-    texts = Statements(queue).queue
-    return texts, StatementTexts(texts, False)
+def _statements_of(queue: str | None) -> tuple[Statements, StatementTexts]:
+    statements = Statements(queue)
+    return statements, StatementTexts(statements.queue, False)
 
 
 def publish_statements(queue: str | None, calls: list[Publish], now: float, window: float) -> list[NamedStatement]:
@@ -28,9 +28,13 @@ def publish_statements(queue: str | None, calls: list[Publish], now: float, wind
         now: the time of the queue that the transaction belongs to.
         window: how long a dedup id is remembered, in seconds.
     """
-    texts, encoded = _statements_of(queue)
+    statements, encoded = _statements_of(queue)
+    texts = statements.queue
     name = OTHER_QUEUE + ("the default queue" if queue is None else f"queue {queue!r}")
     made = [[texts["other_time"], now]]
+    if any(call.if_waiting for call in calls):
+        # Only clients of version 4.0 may have opened that queue so far.
+        made += [[statements.schema["offered"]], [statements.schema["offered_do"]]]
     batcher = Batcher(1, len(calls), 1 << 30)
     for call in calls:
         batcher.add(call)

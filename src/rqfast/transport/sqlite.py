@@ -28,29 +28,22 @@ log: logging.Logger = logging.getLogger("rqfast")
 SQLITE_OPTIONS: dict[str, Any] = {"synchronous": "FULL", "busy_timeout": 10.0}
 
 _open: weakref.WeakSet[BlockingSqliteDispatcher | BlockingLoopDispatcher] = weakref.WeakSet()
-_locked_for_fork: list[BlockingSqliteDispatcher] = []
 
 
-def _before_fork() -> None:
-    _locked_for_fork[:] = sorted((one for one in _open if isinstance(one, BlockingSqliteDispatcher)), key=id)
-    for dispatcher in _locked_for_fork:
-        dispatcher.before_fork()
-
-
-def _after_fork_in_parent() -> None:
-    for dispatcher in _locked_for_fork:
-        dispatcher.after_fork()
-    _locked_for_fork.clear()
-
-
-def _after_fork_in_child() -> None:
-    for dispatcher in _locked_for_fork:
-        dispatcher.restart()
-    _locked_for_fork.clear()
+def _after_fork() -> None:
+    for dispatcher in list(_open):
+        if isinstance(dispatcher, BlockingSqliteDispatcher):
+            dispatcher.restart()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)
+    os.register_at_fork(after_in_child=_after_fork)
+
+
+def _close_dropped(reference: weakref.ref[BlockingSqliteDispatcher]) -> None:
+    # The reference is weak, because `decode` may refer to the transport. A freed database closes its own files.
+    if (dispatcher := reference()) is not None:
+        dispatcher.close_soon()
 
 
 @atexit.register
@@ -88,11 +81,16 @@ class SqliteTransport(Transport[T], Generic[T]):
         shared, database = _make_database("SqliteTransport", path, {"decode": decode} | options)
         hub = _hub_for(database, shared)
         dispatcher: BlockingSqliteDispatcher | BlockingLoopDispatcher
-        if hub is None and shared.claim_ahead == 1 and not shared.ack_soon:
+        if hub is None:
             database.open()
             dispatcher = BlockingSqliteDispatcher(database, shared)
+            self._finalizer: weakref.finalize[..., Any] = weakref.finalize(
+                self, _close_dropped, weakref.ref(dispatcher)
+            )
         else:
             dispatcher = BlockingLoopDispatcher(SqliteBackend(database, hub), shared)
+            self._finalizer = weakref.finalize(self, dispatcher.close_soon)
+        self._finalizer.atexit = False
         super().__init__(shared, dispatcher)
         _open.add(dispatcher)
 
@@ -101,6 +99,7 @@ class SqliteTransport(Transport[T], Generic[T]):
         super().close()
         # Otherwise, `_open` removes it in a callback when it is freed. A Ctrl-C that arrives there would be lost.
         _open.discard(self._dispatcher)
+        self._finalizer.detach()
 
     @classmethod
     def from_url(cls, url: str, *, decode: Callable[[str], D] | None = None, **options: Any) -> SqliteTransport[D]:

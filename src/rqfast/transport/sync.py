@@ -8,7 +8,7 @@ import time
 from array import array
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent import futures
-from datetime import timedelta
+from datetime import timedelta, tzinfo
 from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Literal, Self
@@ -36,6 +36,7 @@ from ..messages import (
     StoredMessage,
     WorkerInfo,
 )
+from ..old_forms import TransportType
 from ..options import TransportOptions
 from ..redaction import repr_of
 from ..schedules import Rule
@@ -47,7 +48,7 @@ from .types import T
 log: logging.Logger = logging.getLogger("rqfast")
 
 
-class Transport(Generic[T]):
+class Transport(Generic[T], metaclass=TransportType):
     """A queue: publish, claim and settle messages, and operate the queue.
 
     Threads may share it. Every call returns when its effect is committed.
@@ -59,8 +60,12 @@ class Transport(Generic[T]):
     """
 
     def __init__(
-        self, options: TransportOptions, dispatcher: BlockingSqliteDispatcher | BlockingLoopDispatcher
+        self,
+        options: TransportOptions | None = None,
+        dispatcher: BlockingSqliteDispatcher | BlockingLoopDispatcher | None = None,
     ) -> None:
+        if options is None or dispatcher is None:
+            return  # A user's subclass, such as a fake, brings its own methods.
         self._options = options
         self._dispatcher = dispatcher
         self._operations = OperationFactory(options, dispatcher)
@@ -146,8 +151,8 @@ class Transport(Generic[T]):
             key: A name of your choice, such as the number of an order. `find` and `rqfast find` look for it. It need
                 not be unique. 1 to 1,024 bytes in UTF-8.
             if_waiting: What to do if a message with this `key` waits, in any group. "skip" publishes nothing.
-                "replace" gives the waiting message the new event, headers and `expires`, and it keeps its place and its
-                attempts. Both return its id. A message waits until a worker claims it, and again before each retry,
+                "replace" gives the waiting message the new event, headers and `expires`, and new attempts. It keeps its
+                place. Both return its id. A message waits until a worker claims it, and again before each retry,
                 unless its handler has finished steps. If none waits, this one is published. `with_statements` are
                 committed in any case.
             expires: Seconds after the due time. If nobody has claimed the message by then, it becomes a dead letter
@@ -344,8 +349,7 @@ class Transport(Generic[T]):
             LeaseLost: The lease in `ack` was lost; nothing was claimed.
         """
         call = self._operations.claim(worker_id, visibility, 1, min_priority, wait, group_id, prefix)
-        if self._options.claim_ahead > 1 and call.group_filter is None:
-            assert isinstance(self._dispatcher, BlockingLoopDispatcher)
+        if self._options.claim_ahead > 1 and group_id is None:
             if ack is not None:
                 self.ack(ack)
                 ack = None
@@ -469,6 +473,7 @@ class Transport(Generic[T]):
         """Let the lease end `visibility` seconds from now. Set `lease.expires_at` and return it.
 
         A lease that has already ended can be extended as long as no other message of the group is running.
+        If the group has a limit, this raises `LeaseLost`, because another group may have taken its place.
         """
         self._settle(self._operations.extend(lease, visibility))
         return lease.expires_at
@@ -502,7 +507,7 @@ class Transport(Generic[T]):
         """Move a message to the dead letters. The next message of its group becomes ready.
 
         Args:
-            reason: Up to 64 KiB of text.
+            reason: A text. It is cut after 64 KiB.
         """
         self._settle(self._operations.dead_letter(lease, reason))
 
@@ -575,10 +580,11 @@ class Transport(Generic[T]):
         """Return one page of groups, with their state and what blocks them.
 
         Args:
-            state: Only groups in this state: "ready", "running", "retrying", "delayed" or "paused".
+            state: Only groups in this state: "ready", "running", "retrying", "delayed" or "paused". "sleeping" selects
+                the retrying groups that wait in `Context.sleep`, and "failing" the other ones.
             prefix: Only groups whose names begin with this text.
             order: "oldest" (first message published first), "depth" (most messages first), "attempts" (most attempts
-                of the first message first), "name", or "blocked" (paused and retrying groups first, each part by age).
+                of the first message first), "name", or "blocked" (paused and failing groups first, each part by age).
             limit: Maximum number of groups, from 1 to 10,000.
             after: The last group of the previous page.
 
@@ -599,10 +605,11 @@ class Transport(Generic[T]):
         return self._read(self._admin.peek(group_id, limit))
 
     def find(self, key: str | None = None, limit: int = 100, *, seq: int | None = None) -> list[FoundMessage[T]]:
-        """Return the messages that were published with this `key`, in the order of their ids, also dead letters.
+        """Return the messages that were published with this `key`, also dead letters.
 
-        Several messages can have the same key. Messages that were handled are found if the history is on, see
-        `keep_history`.
+        Several messages can have the same key. Those in the queue and dead letters come first, in the order of their
+        ids. Handled ones follow with the newest first, if `keep_history` is on. Neither they nor dead letters take the
+        place of a message in the queue if there are more than `limit`.
 
         Args:
             key: The key of the messages.
@@ -648,7 +655,7 @@ class Transport(Generic[T]):
     def release(self, group_id: str | list[str]) -> bool:
         """End the lease or the retry delay that blocks a group, or each of a list. Return whether there was one.
 
-        The worker that holds the lease gets `LeaseLost`. The attempt still counts.
+        The worker that holds the lease gets `LeaseLost`. The attempt still counts. A `Context.sleep` ends early.
         """
         return self._run(self._admin.release(group_id))
 
@@ -666,7 +673,9 @@ class Transport(Generic[T]):
         """
         self._run(self._admin.pause(group_id, "resume"))
 
-    def purge(self, group_id: str | None = None, *, everything: bool = False, history: bool = False) -> int:
+    def purge(
+        self, group_id: str | None = None, *, everything: bool = False, history: bool = False, up_to: int | None = None
+    ) -> int:
         """Delete all messages of a group that are not running. Return their number.
 
         It deletes what was published before the call, in steps of 2,000 messages, so that it blocks no other call. Dead
@@ -675,11 +684,12 @@ class Transport(Generic[T]):
         Args:
             group_id: The group. To delete the messages of all groups, pass `everything=True` instead.
             history: Delete the group's history too, for example because a customer asks for it.
+            up_to: Keep the messages whose id is higher than this one.
 
         Raises:
             OutcomeUnknown: It stopped half-way. Call it again for the rest.
         """
-        return self._run(self._admin.purge(group_id, everything, history))
+        return self._run(self._admin.purge(group_id, everything, history, up_to))
 
     def limit(self, prefix: str, running: int | None = None, *, rate: tuple[int, Duration] | None = None) -> None:
         """Limit what all workers together do in the groups whose names begin with `prefix`.
@@ -736,7 +746,7 @@ class Transport(Generic[T]):
         group_id: str,
         event: Any = None,
         *,
-        tz: str | None = None,
+        tz: str | tzinfo | None = None,
         catch_up: str = "last",
     ) -> None:
         """Publish a message again and again, each time exactly once.
@@ -751,13 +761,13 @@ class Transport(Generic[T]):
         Args:
             name: The name of the schedule, 1 to 1,024 bytes in UTF-8.
             when: A cron expression such as "0 2 * * *", or a timedelta, which must be whole seconds. Cron expressions
-                need `pip install 'rqfast[schedules]'` here and in the workers.
+                need `pip install '.[schedules]'` in rqfast's clone, here and in the workers.
             group_id: The group of the messages. Runs wait for each other, like all messages of a group.
             event: Any JSON value, as in `publish`.
-            tz: The time zone of the cron expression, such as "Europe/Madrid". By default UTC.
+            tz: The time zone of the cron expression, such as "Europe/Madrid" or a ZoneInfo. By default UTC.
             catch_up: What happens to runs that were missed, because no worker was there or the schedule was paused:
                 "last" publishes only the last one, "none" publishes none that is more than a minute late, and "all"
-                publishes all.
+                publishes all. Except with "all", a new run replaces one that still waits for a worker.
 
         Raises:
             InvalidMessage: An argument is wrong.
@@ -799,15 +809,27 @@ class Transport(Generic[T]):
         """Return the processes that run a `Worker` on this queue. A killed process stays for up to three minutes."""
         return self._read(self._admin.workers())
 
-    def dead_letters(self, group_id: str | None = None, *, limit: int = 100, after: int = 0) -> list[DeadLetter[T]]:
-        """Return one page of dead letters in the order of their ids.
+    def dead_letters(
+        self,
+        group_id: str | None = None,
+        *,
+        limit: int = 100,
+        after: int = 0,
+        prefix: str | None = None,
+        newest_first: bool = False,
+        before: DeadLetter[Any] | None = None,
+    ) -> list[DeadLetter[T]]:
+        """Return one page of dead letters, by default in the order of their ids.
 
         Args:
             group_id: Only dead letters of this group.
             limit: Maximum number of dead letters, from 1 to 10,000.
             after: The id of the last dead letter of the previous page.
+            prefix: Only dead letters of groups whose names begin with this text.
+            newest_first: Begin with the one that died last.
+            before: The last dead letter of the previous page, if the newest come first.
         """
-        return self._read(self._admin.dead_letters(group_id, limit, after))
+        return self._read(self._admin.dead_letters(group_id, limit, after, prefix, newest_first, before))
 
     def redrive(
         self, group_id: str | None = None, *, seqs: Iterable[int] | None = None, limit: int | None = None

@@ -3,16 +3,30 @@
 from __future__ import annotations
 
 import math
+import time
 from asyncio import Future
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from .. import validation
-from .._core import DEAD, NACK, PARK, UNCLAIM, Claim, ClaimFuture, Lease, ResultReader, Settlement, Transaction
+from .._core import (
+    DEAD,
+    NACK,
+    PARK,
+    AdminOperation,
+    Claim,
+    ClaimFuture,
+    Lease,
+    ResultReader,
+    Settlement,
+    Transaction,
+    unclaim,
+)
 from ..backends.base import ReadFunction
 from ..messages import PublishItem
 from ..schedules import Rule
 from ..sql import Statements
+from .publish_hooks import UNOBSERVED
 
 if TYPE_CHECKING:
     from .aio import AsyncTransport
@@ -30,6 +44,8 @@ class WorkerApi:
         read: reads rows that may be slightly out of date, given names and statements.
         max_poll: the option of that name, in seconds.
         decode: turns the stored text of an event into the event.
+        encode_step: turns the result of a step into JSON, given its name.
+        time_of_day: returns the machine's time, or that of the option `clock`.
         run_timers: publishes the due runs of schedules and removes expired messages. Waiting claims do this too.
         clone: makes a second transport for the same queue, for another event loop. Close it before the first one.
     """
@@ -47,8 +63,11 @@ class WorkerApi:
         self.read: ReadFunction = dispatcher.read_weak
         self.max_poll: float = transport._options.max_poll
         self.decode: Callable[[Any], Any] = transport._options.decoder
+        self.encode_step: Callable[[str, Any], str] = self._operations.encode_step
+        self.time_of_day: Callable[[], float] = transport._options.clock or time.time
         self.run_timers: Callable[[], Awaitable[None]] = dispatcher.timers.run
         self._admin = transport._admin
+        self._hooks = transport._hooks
 
     @property
     def opening_status(self) -> str:
@@ -102,19 +121,38 @@ class WorkerApi:
         settlement = Settlement(lease, DEAD, validation.shortened_reason(reason), error)
         return self._dispatcher.submit(settlement, self._operations.transaction([settlement], (), with_statements))
 
+    def commit_step(
+        self,
+        lease: Lease[Any],
+        name: str,
+        result: Any,
+        visibility: float,
+        publish: Sequence[PublishItem],
+        with_statements: Sequence[Sequence[Any]],
+    ) -> Future[Any]:
+        """Extend a lease, and save a new step together with its messages and statements."""
+        with self._hooks.ack("save_step", list(publish)) if self._hooks and publish else UNOBSERVED as sending:
+            call = self._operations.extend(lease, visibility)
+            transaction = self._operations.commit_step(call, name, result, sending.messages(publish), with_statements)
+            return sending.follow(self._dispatcher.submit(call, transaction))
+
     def sleep(self, lease: Lease[Any], name: str, delay: float) -> Future[None]:
         """Park a message for `delay` seconds without counting the attempt, and save the end of that as a step."""
         settlement = Settlement(lease, PARK, delay, None, True)
         save = ["sleep_save", name, lease.seq]
         return self._dispatcher.submit(settlement, self._operations.with_step(settlement, save))
 
-    def unclaim(self, lease: Lease[Any]) -> Future[None]:
-        """Return a message to its place in the group without counting the attempt."""
-        return self._dispatcher.submit(Settlement(lease, UNCLAIM))
+    def unclaim_unused(self, lease: Lease[Any]) -> Future[None]:
+        """Unclaim a message that no handler has seen, so that it does not count for the rate of a limit either."""
+        return self._dispatcher.submit(unclaim(lease))
 
     def schedule(self, name: str, rule: Rule, group_id: str, event: Any) -> Future[None]:
         """Store a schedule that a worker declares."""
         return self._dispatcher.submit(self._admin.schedule(name, rule, self._operations.publish(group_id, event)))
+
+    def remove_missed_run(self, name: str, next_at: int, seq: int) -> Future[int]:
+        """Remove the last run of a schedule, unless a handler has begun it or the schedule has moved on."""
+        return self._dispatcher.submit(AdminOperation("run_timers", int, [[name, next_at, None, [], seq]]))
 
     async def next_timer(self) -> float | None:
         """Return when the next run of a schedule or the next expiry of a message is due, or None."""

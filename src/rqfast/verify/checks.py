@@ -6,10 +6,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ..sql import Statements
-from ..sql.migrations import missing_columns
-from ..sql.names import TABLES
-from ..sql.remake import derived_objects, stored_definition
 from .report import Finding
 
 BACKUP = "restore the database from a backup"
@@ -126,38 +122,3 @@ def finding(check: Check, queue: str, rows: Sequence[Sequence[Any]], count: int)
 
 def _short(value: Any) -> str:
     return repr(value) if isinstance(value, str) and not value.isascii() else str(value)
-
-
-def check_objects(
-    statements: Statements, queue: str, objects: Sequence[Sequence[Any]], columns: Sequence[Any]
-) -> tuple[list[Finding], list[str]]:
-    """Check the tables, indexes, views and triggers. Return the problems and the names of objects to recreate.
-
-    Args:
-        objects: Name, type and SQL text of the existing ones.
-        columns: The columns of the messages and groups tables.
-    """
-    existing = {row[0]: row[2] for row in objects}
-    findings: list[Finding] = []
-    to_recreate: list[str] = []
-    for name in TABLES:
-        table = statements.names[name]
-        if table not in existing:
-            findings.append(Finding(queue, "tables", table, 1, f"table {table} is missing; {BACKUP}", False))
-        elif name not in ("messages", "groups") and existing[table] != stored_definition(statements, name):
-            findings.append(Finding(queue, "tables", table, 1, f"table {table} was changed; {BACKUP}", False))
-    if not findings:
-        for column in missing_columns(columns):
-            findings.append(Finding(queue, "tables", column, 1, f"column {column} is missing; {BACKUP}", False))
-    allows_old_workers = any(statements.names[name] in existing for name in statements.compat)
-    for name, text in derived_objects(statements).items():
-        full_name = statements.names[name]
-        # A SQLite file can be a copy of a server's database, so both kinds of triggers are valid in a file.
-        is_right = existing.get(full_name) in (text, statements.file_compat.get(name, text))
-        if is_right or (name in statements.compat and not allows_old_workers):
-            continue
-        kind = text.split()[1].lower()
-        problem = "was changed" if full_name in existing else "is missing"
-        to_recreate.append(name)
-        findings.append(Finding(queue, "objects", full_name, 1, f"{kind} {full_name} {problem}", True))
-    return findings, to_recreate

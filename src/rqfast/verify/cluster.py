@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ..backends.schema_admin import AdminConnection, with_admin_connection
+from ..database_url import DatabaseUrl
 from ..errors import RqfastError
 from ..sql import Statements
 from .nodes import Nodes
@@ -33,7 +34,7 @@ class ClusterState:
     error: str = ""
 
 
-def read_cluster(where: str, is_rqlite: bool, queue: str | None, known: Sequence[NodeState] = ()) -> ClusterState:
+def read_cluster(where: DatabaseUrl, queue: str | None, known: Sequence[NodeState] = ()) -> ClusterState:
     """Ask all nodes for their state. Call it in a thread without an event loop.
 
     Args:
@@ -61,4 +62,4 @@ def read_cluster(where: str, is_rqlite: bool, queue: str | None, known: Sequence
             return ClusterState(last_seq, error=str(error))
         return ClusterState(last_seq, nodes.states)
 
-    return asyncio.run(with_admin_connection(where, is_rqlite, read, CALL_TIMEOUT))
+    return asyncio.run(with_admin_connection(where, read, CALL_TIMEOUT))

@@ -12,15 +12,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
-import orjson
-
 from ..backends.schema_admin import AdminConnection, Rows
 from ..errors import SchemaError, StatementError
 from ..sql import Statements
-from ..sql.names import INDEXES, TABLES, TRIGGERS, VIEWS
-from ..sql.remake import recreate
+from ..sql.definitions import Definition, verify_statement
+from ..sql.objects import Version
 from ..text import describe_queue
-from .checks import CHECKS, Check, check_objects, finding
+from .checks import CHECKS, Check, finding
+from .objects import check_objects
 from .report import Finding, Report
 
 # The maximum number of rows that a check reads.
@@ -34,12 +33,13 @@ STATEMENT_ERRORS = (StatementError, SchemaError, sqlite3.Error)
 class QueueChecker:
     """Checks and repairs one queue. The default queue is ""."""
 
-    def __init__(self, database: AdminConnection, queue: str) -> None:
+    def __init__(self, database: AdminConnection, queue: str, version: Version) -> None:
         self._database = database
         self._queue = queue
+        self._version = version
         self._title = describe_queue(queue)
         self._statements = Statements(queue or None)
-        self._to_recreate: list[str] = []
+        self._to_recreate: list[Definition] = []
         self._failed: list[Check] = []
 
     async def check(self) -> Report:
@@ -48,13 +48,16 @@ class QueueChecker:
         Raises:
             Unavailable: There is no leader.
         """
-        report = Report(findings=await self._check_objects())
+        findings, self._to_recreate = await check_objects(self._database, self._statements, self._queue, self._version)
+        report = Report(findings=findings)
         self._failed = []
         state = self._statements.names["state"]
         has_state = True
         for check in CHECKS:
+            if not self._text(check.name):
+                continue
             report.checks += 1
-            if not has_state and state in self._statements.verify[check.name]:
+            if not has_state and state in self._text(check.name):
                 report.untold.append(f"{self._title}: {check.name} needs the row of {state}")
                 continue
             try:
@@ -92,15 +95,10 @@ class QueueChecker:
             report.repaired.append(f"{self._title}: {done}")
 
     async def _read(self, name: str, *parameters: Any) -> Rows:
-        return await self._database.read([self._statements.verify[name], *parameters])
+        return await self._database.read([self._text(name), *parameters])
 
-    async def _check_objects(self) -> list[Finding]:
-        names = self._statements.names
-        wanted = [names[name] for name in (*TABLES, *INDEXES, *VIEWS, *TRIGGERS)]
-        objects = await self._read("objects", orjson.dumps(wanted).decode())
-        columns = [row[0] for row in await self._database.read([self._statements.opening["columns"]])]
-        findings, self._to_recreate = check_objects(self._statements, self._queue, objects, columns)
-        return findings
+    def _text(self, name: str) -> str:
+        return verify_statement(self._statements, name, self._version)
 
     async def _run(self, check: Check) -> Finding | None:
         """Run a check several times, and return the problem if it stays."""
@@ -119,14 +117,16 @@ class QueueChecker:
     async def _recreate_objects(self) -> str:
         if not self._to_recreate:
             return ""
-        await self._write([text for name in self._to_recreate for text in recreate(self._statements, name)])
-        return f"recreated {', '.join(self._statements.names[name] for name in self._to_recreate)}"
+        texts = [text for one in self._to_recreate for text in (one.drop, one.text)]
+        texts += filter(None, (self._text(f"after_{one.declared.name}") for one in self._to_recreate))
+        await self._write(texts)
+        return f"recreated {', '.join(one.name for one in self._to_recreate)}"
 
     async def _repair(self, check: Check) -> str:
         """Run the repair statements until no problem is left or nothing changes any more."""
         first = left = await self._count(check)
         while left:
-            await self._write([self._statements.verify[name] for name in check.repairs])
+            await self._write([self._text(name) for name in check.repairs])
             before, left = left, await self._count(check)
             if left >= before:
                 break

@@ -9,9 +9,14 @@ from typing import Any
 import orjson
 
 from ..backends.schema_admin import AdminConnection, with_admin_connection
+from ..database_url import DatabaseUrl
 from ..errors import SchemaError
 from ..sql import Statements, migrations
-from ..sql.names import INDEXES, TABLES, VIEWS, check_queue
+from ..sql.definitions import all_names
+from ..sql.loader import FILES
+from ..sql.names import check_queue
+from ..sql.objects import CURRENT, Version, required
+from ..text import describe_queue
 from .compare import TableChecksums, advance
 from .derived_data import STATEMENT_ERRORS, QueueChecker
 from .nodes import NodeLost, Nodes, describe, progress_markers, wait_for_same_index
@@ -22,19 +27,20 @@ TIMEOUT = 60.0
 # The maximum number of rows in a page, and of characters in its payloads.
 PAGE_ROWS, PAGE_CHARACTERS = 1000, 4 << 20
 
-# The statements that read the tables of a queue, each with its start key.
-_QUEUE_PAGES = {
-    "page_messages": -(1 << 63), "page_groups": "", "page_state": -(1 << 63), "page_lane": "", "page_dedup": "",
-    "page_dead": -(1 << 63), "page_schedules": "", "page_steps": -(1 << 63), "page_sequence": "", "page_objects": "",
-}  # fmt: skip
-# The statements that read the tables of all queues.
-_SHARED_PAGES = {"page_registry": "rqfast_schema", "page_paused": "rqfast_paused"}
-_TITLES = {"page_sequence": "sqlite_sequence", "page_objects": "indexes, views, triggers"}
+# Where the first page starts, by the header `key` of its statement.
+_FIRST_KEYS = {"number": -(1 << 63), "text": ""}
+# The statements that read the tables of all queues. Only the first table always exists.
+_SHARED_PAGES = {
+    "page_registry": "rqfast_schema",
+    "page_paused": "rqfast_paused",
+    "page_identity": "rqfast_database",
+    "page_results": "rqfast_results",
+}
+_OTHER_PAGES = {"page_sequence": "sqlite_sequence", "page_definitions": "indexes, views, triggers"}
 
 
 async def verify(
-    url: str,
-    is_rqlite: bool,
+    where: DatabaseUrl,
     *,
     queue: str | None = None,
     repair: bool = False,
@@ -55,19 +61,20 @@ async def verify(
     async def check(database: AdminConnection) -> Report:
         report = Report()
         await _check_file(database, report)
-        report.queues = await _find_queues(database, queue, report)
-        await _check_queues(database, report, repair)
+        versions = await _find_queues(database, queue, report)
+        report.queues = list(versions)
+        await _check_queues(database, versions, report, repair)
         if database.rqlite is not None:
             nodes = Nodes(database.rqlite)
-            await _Comparison(nodes, report).run(wait)
+            await _Comparison(nodes, versions, report).run(wait)
         return report
 
     async def check_reachable(database: AdminConnection) -> None:
         if database.rqlite is not None:
             await database.read([Statements(None).opening["registry_there"]])
 
-    await with_admin_connection(url, is_rqlite, check_reachable, max(1.0, wait))
-    return await with_admin_connection(url, is_rqlite, check, TIMEOUT)
+    await with_admin_connection(where, check_reachable, max(1.0, wait))
+    return await with_admin_connection(where, check, TIMEOUT)
 
 
 async def _check_file(database: AdminConnection, report: Report) -> None:
@@ -88,25 +95,24 @@ def _integrity_findings(rows: Sequence[Sequence[Any]], where: str) -> list[Findi
     return [Finding("", "integrity", where, len(rows), text, False)]
 
 
-async def _find_queues(database: AdminConnection, queue: str | None, report: Report) -> list[str]:
+async def _find_queues(database: AdminConnection, queue: str | None, report: Report) -> dict[str, Version]:
     opening = Statements(None).opening
     registry: list[list[Any]] = []
     try:
         if (await database.read([opening["registry_there"]]))[0][0]:
-            registry = await database.read([opening["registry_read"]])
+            registry = await database.read([opening["registry_versions"]])
     except STATEMENT_ERRORS as error:
         if report.findings:
             report.untold.append(f"cannot list the queues: {error}")
-            return []
+            return {}
         raise
     names = [row[0] for row in registry] if queue is None else [queue]
     if not names:
         raise SchemaError("this database has no queues")
-    queues = []
+    queues = {}
     for name in names:
         try:
-            migrations.check_version(registry, check_queue(name or None))
-            queues.append(name)
+            queues[name] = migrations.stored_version(registry, check_queue(name or None), create=False)
         except SchemaError as error:
             if queue is not None:
                 raise
@@ -114,9 +120,16 @@ async def _find_queues(database: AdminConnection, queue: str | None, report: Rep
     return queues
 
 
-async def _check_queues(database: AdminConnection, report: Report, repair: bool) -> None:
-    for name in report.queues:
-        checker = QueueChecker(database, name)
+async def _check_queues(database: AdminConnection, versions: dict[str, Version], report: Report, repair: bool) -> None:
+    for name, version in versions.items():
+        if version > CURRENT:
+            # A repair would undo what the newer revision has changed.
+            report.untold.append(
+                f"{describe_queue(name)} has tables of version {version}, this rqfast knows {CURRENT}: "
+                "check it with the newer rqfast"
+            )
+            continue
+        checker = QueueChecker(database, name, version)
         result = await checker.check()
         if repair and result.findings:
             await checker.repair(report)
@@ -129,8 +142,9 @@ async def _check_queues(database: AdminConnection, report: Report, repair: bool)
 class _Comparison:
     """Compares the tables of all queues on all nodes."""
 
-    def __init__(self, nodes: Nodes, report: Report) -> None:
+    def __init__(self, nodes: Nodes, versions: dict[str, Version], report: Report) -> None:
         self._nodes = nodes
+        self._versions = versions
         self._report = report
 
     async def run(self, wait: float) -> None:
@@ -164,20 +178,14 @@ class _Comparison:
         tables: list[TableState] = []
         shared = Statements(None)
         for page, table in _SHARED_PAGES.items():
-            state = await self._table(TableState(None, table), shared.verify[page], "", None)
+            state = await self._table(TableState(None, table), shared, page)
             if page == "page_registry" or not state.unread:
                 tables.append(state)
-        for queue in self._report.queues:
+        for queue, version in self._versions.items():
             statements = Statements(queue or None)
-            names = [statements.names[name] for name in (*TABLES, *INDEXES, *VIEWS, *statements.compat)]
-            for page, first in _QUEUE_PAGES.items():
-                title = _TITLES.get(page) or statements.names[page.removeprefix("page_")]
-                extra = {
-                    "page_objects": orjson.dumps(names).decode(),
-                    "page_messages": PAGE_CHARACTERS,
-                    "page_dead": PAGE_CHARACTERS,
-                }.get(page)
-                tables.append(await self._table(TableState(queue, title), statements.verify[page], first, extra))
+            pages = {f"page_{one.name}": statements.names[one.name] for one in required(version) if one.kind == "table"}
+            for page, title in (pages | _OTHER_PAGES).items():
+                tables.append(await self._table(TableState(queue, title), statements, page))
         findings: list[Finding] = []
         for node in self._nodes.readable:
             read = await self._nodes.read(node, [shared.verify["integrity"]])
@@ -185,13 +193,16 @@ class _Comparison:
             findings += _integrity_findings(rows, f"the database of node {node}")
         return tables, findings
 
-    async def _table(self, state: TableState, text: str, first: Any, extra: Any) -> TableState:
+    async def _table(self, state: TableState, statements: Statements, name: str) -> TableState:
         """Read a table from all nodes page by page, and compare the pages."""
         nodes = self._nodes.readable
         sums = TableChecksums(nodes)
-        start, skip = first, None
+        headers = FILES.blocks("verify.sql")[name].headers
+        optional = {"characters": PAGE_CHARACTERS, "names": all_names(statements)}
+        extra = [value for parameter, value in optional.items() if parameter in headers["parameters"]]
+        start, skip = _FIRST_KEYS[headers["key"]], None
         while True:
-            statement = [text, *_lists(start, skip), PAGE_ROWS, *([] if extra is None else [extra])]
+            statement = [statements.verify[name], *_lists(start, skip), PAGE_ROWS, *extra]
             read = await asyncio.gather(*(self._nodes.read(node, statement) for node in nodes))
             errors = {node: found for node, found in zip(nodes, read, strict=True) if isinstance(found, str)}
             if errors:

@@ -3,70 +3,19 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from ..messages import GroupInfo
 from ..text import count, describe_for_log, escape_control_characters
 from ..transport.sync import Transport
-from .data import kind_of
+from . import targets
+from .targets import Filter, Targets
 
 log: logging.Logger = logging.getLogger("rqfast.web")
 
-PAGE = 10_000
-# Dead letters are read with their payload.
-LETTERS = 1000
 # How many groups are changed in one transaction.
 STEP = 500
-
-
-@dataclass(frozen=True, slots=True)
-class Filter:
-    """What an action applies to. Only the fields that a form sends are set.
-
-    Attributes:
-        queue: The whole queue, not each of its groups.
-        group: One group, or the dead letters of one group.
-        seq: One message or dead letter.
-        kind: Dead letters with this error.
-    """
-
-    queue: bool = False
-    group: str | None = None
-    prefix: str | None = None
-    state: str | None = None
-    seq: int | None = None
-    kind: str | None = None
-
-    @classmethod
-    def of(cls, form: Mapping[str, str]) -> Filter:
-        """Read the filter from the fields of a form."""
-        seq = form.get("seq")
-        return cls(
-            queue="queue" in form,
-            group=form.get("group"),
-            prefix=form.get("prefix") or None,
-            state=form.get("state") or None,
-            seq=None if seq is None else int(seq),
-            kind=form.get("kind"),
-        )
-
-    def __str__(self) -> str:
-        if self.queue:
-            return "the queue"
-        parts = {"message": self.seq, "group": self.group, "prefix": self.prefix, "state": self.state}
-        parts["error"] = self.kind
-        given = [f"{name} {value}" for name, value in parts.items() if value is not None]
-        return escape_control_characters(", ".join(given) or "everything")
-
-
-@dataclass(frozen=True, slots=True)
-class Result:
-    """What an action did. `text` is None if the user must first confirm that `count` things match."""
-
-    count: int
-    text: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,74 +34,24 @@ class Action:
     verb: str
     done: str
     noun: str
-    find: Callable[[Transport[Any], Filter], list[Any]]
+    find: Callable[[Transport[Any], Filter], Targets]
     apply: Callable[[Transport[Any], list[Any]], int]
     is_final: bool = False
 
-    def run(self, transport: Transport[Any], wanted: Filter, confirmed: int | None, user: str) -> Result:
-        """Apply the action if the user has confirmed the current count."""
+    def run(self, transport: Transport[Any], wanted: Filter, confirmed: int, user: str) -> str | Targets:
+        """Apply the action and describe the result. If more match than the user has confirmed, only return them."""
         found = self.find(transport, wanted)
-        # Deleting a group deletes its messages, so count these.
-        number = sum(one.depth for one in found) if self.find is _groups else len(found)
-        if number and number != confirmed:
-            return Result(number, None)
+        if found.count > confirmed:
+            return found
         name = escape_control_characters(user)
         try:
-            done = self.apply(transport, found) if found else 0
+            done = self.apply(transport, found.items) if found.count else 0
         except Exception as error:
             log.warning("user %s: %s stopped early (%s): %s", name, self.verb, wanted, describe_for_log(error))
             raise
         text = self.done.format("the queue" if wanted.queue else count(done, self.noun))
         log.info("user %s: %s (%s)", name, text, wanted)
-        return Result(number, text if done else "Nothing was changed")
-
-
-def _groups(transport: Transport[Any], wanted: Filter) -> list[GroupInfo]:
-    if wanted.group is None:
-        return list(_pages(transport, wanted))
-    found = transport.groups(prefix=wanted.group, order="name", limit=1)
-    return [group for group in found if group.group_id == wanted.group]
-
-
-def _pages(transport: Transport[Any], wanted: Filter) -> Iterator[GroupInfo]:
-    after: GroupInfo | None = None
-    while True:
-        page = transport.groups(state=wanted.state, prefix=wanted.prefix, order="name", limit=PAGE, after=after)
-        yield from page
-        if len(page) < PAGE:
-            return
-        after = page[-1]
-
-
-def _names(transport: Transport[Any], wanted: Filter) -> list[str | None]:
-    """Return the names of groups. None stands for the whole queue."""
-    return [None] if wanted.queue else [group.group_id for group in _groups(transport, wanted)]
-
-
-def _held(transport: Transport[Any], wanted: Filter) -> list[str]:
-    """Return the names of groups whose first message is running or retried later."""
-    return [
-        group.group_id
-        for group in _groups(transport, wanted)
-        if group.worker_id or group.state in ("running", "retrying")
-    ]
-
-
-def _message(transport: Transport[Any], wanted: Filter) -> list[int]:
-    return [] if wanted.seq is None else [wanted.seq]
-
-
-def _letters(transport: Transport[Any], wanted: Filter) -> list[int]:
-    if wanted.seq is not None:
-        return [
-            letter.seq for letter in transport.dead_letters(limit=1, after=wanted.seq - 1) if letter.seq == wanted.seq
-        ]
-    found: list[int] = []
-    page = transport.dead_letters(wanted.group, limit=LETTERS)
-    while page:
-        found += [letter.seq for letter in page if wanted.kind is None or kind_of(letter) == wanted.kind]
-        page = transport.dead_letters(wanted.group, limit=LETTERS, after=page[-1].seq)
-    return found
+        return text if done else "No row was selected" if wanted.selected == [] else "Nothing was changed"
 
 
 def _together(call: Callable[[Transport[Any], Any], object]) -> Callable[[Transport[Any], list[Any]], int]:
@@ -178,19 +77,35 @@ def _each(call: Callable[[Transport[Any], Any], int]) -> Callable[[Transport[Any
     return apply
 
 
+def _purge(transport: Transport[Any], target: tuple[str, int]) -> int:
+    group, up_to = target
+    return transport.purge(group, up_to=up_to)
+
+
+def _limit(transport: Transport[Any], target: tuple[str, int | None, tuple[int, float] | None]) -> int:
+    prefix, running, rate = target
+    transport.limit(prefix, running, rate=rate)
+    return 1
+
+
+def _redrive(transport: Transport[Any], seqs: list[int]) -> int:
+    return transport.redrive(seqs=seqs)
+
+
 ACTIONS = {
-    "pause": Action("Pause", "Paused {}", "group", _names, _together(Transport.pause)),
-    "resume": Action("Resume", "Resumed {}", "group", _names, _together(Transport.resume)),
-    "release": Action("Release", "Released {}", "group", _held, _together(Transport.release)),
-    "purge": Action(
-        "Delete", "Deleted {}", "message", _groups, _each(lambda queue, group: queue.purge(group.group_id)), True
-    ),
-    "delete": Action("Delete", "Deleted {}", "message", _message, _each(Transport.delete), True),
+    "pause": Action("Pause", "Paused {}", "group", targets.groups, _together(Transport.pause)),
+    "resume": Action("Resume", "Resumed {}", "group", targets.groups, _together(Transport.resume)),
+    "release": Action("Release", "Released {}", "group", targets.held_groups, _together(Transport.release)),
+    "purge": Action("Delete", "Deleted {}", "message", targets.messages, _each(_purge), True),
+    "delete": Action("Delete", "Deleted {}", "message", targets.message, _each(Transport.delete), True),
     "dead_letter": Action(
-        "Move", "Moved {} to the dead letters", "message", _message, _each(Transport.move_to_dead_letters)
+        "Move", "Moved {} to the dead letters", "message", targets.message, _each(Transport.move_to_dead_letters)
     ),
-    "redrive": Action(
-        "Redrive", "Moved {} back to the queue", "dead letter", _letters, lambda queue, seqs: queue.redrive(seqs=seqs)
-    ),
-    "drop": Action("Delete", "Deleted {}", "dead letter", _letters, Transport.drop_dead_letters, True),
+    "redrive": Action("Redrive", "Moved {} back to the queue", "dead letter", targets.letters, _redrive),
+    "drop": Action("Delete", "Deleted {}", "dead letter", targets.letters, Transport.drop_dead_letters, True),
+    "pause_schedule": Action("Pause", "Paused {}", "schedule", targets.schedule, _each(Transport.pause_schedule)),
+    "resume_schedule": Action("Resume", "Resumed {}", "schedule", targets.schedule, _each(Transport.resume_schedule)),
+    "run_schedule": Action("Run", "Published a run of {}", "schedule", targets.schedule, _each(Transport.run_schedule)),
+    "limit": Action("Set", "Set {}", "limit", targets.new_limit, _each(_limit)),
+    "remove_limit": Action("Remove", "Removed {}", "limit", targets.old_limit, _each(_limit)),
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
@@ -19,21 +20,28 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
-from ..errors import ConfigError, RqfastError
-from ..text import age, brief, count, describe_queue
-from .actions import ACTIONS, Filter
+from ..error_kinds import headline
+from ..errors import ConfigError, InvalidMessage, RqfastError
+from ..text import age, amount, brief, count, describe_queue
+from .actions import ACTIONS
 from .charts import make_charts
 from .data import QueueData
-from .security import Access, Allow, Guard, read_form
+from .forms import hidden_fields, read_form
+from .indent import indent_json
+from .security import Access, Allow, Guard
 from .shared_reads import describe_error
+from .targets import Filter
 
 HERE = Path(__file__).parent
-STATES = ("ready", "running", "retrying", "delayed", "paused")
+STATES = ("ready", "running", "retrying", "sleeping", "delayed", "paused")
 ORDERS = {"blocked": "blocked first", "oldest": "age", "depth": "messages", "attempts": "attempts", "name": "name"}
 # A follower lags if it is more log entries behind. Each write is one entry.
 MAX_LAG = 100
 # How many limits the overview shows.
 MAX_LIMITS = 20
+ERRORS_ON_PAGE, LIMITS_ON_PAGE = 20, 100
+# Where a page of dead letters begins: a time and an id.
+POSITION = re.compile(r"(\d{1,16}(?:\.\d+)?)_(\d{1,18})")
 # The page shows the age of data that are older, in seconds.
 MAX_AGE = 10.0
 # The result of an action, which the next page shows.
@@ -58,7 +66,8 @@ def app(
         payload: Show the payloads and headers of messages.
         allow: A function that decides who may do what. It gets the request and a permission, and returns the name of
             the user, or None to refuse. The permissions are "view", "payload" and the names of the actions: "pause",
-            "resume", "release", "purge", "delete", "dead_letter", "redrive" and "drop". It can be async.
+            "resume", "release", "purge", "delete", "dead_letter", "redrive", "drop", "pause_schedule",
+            "resume_schedule", "run_schedule", "limit" and "remove_limit". It can be async.
         hosts: The host names under which browsers reach the page. By default, your project must check them.
 
     Raises:
@@ -79,7 +88,7 @@ def app(
         yield
         await run_in_threadpool(pages.data.close)
 
-    names = ("groups", "group", "message", "dead", "schedules", "workers")
+    names = ("groups", "group", "message", "dead", "schedules", "limits", "workers")
     routes = Starlette(
         routes=[
             Route("/", pages.overview),
@@ -106,7 +115,16 @@ class Pages:
             trim_blocks=True,
             lstrip_blocks=True,
         )
-        self._templates.filters |= {"age": age, "brief": brief, "count": count, "duration": duration}
+        self._templates.filters |= {
+            "age": age,
+            "brief": brief,
+            "count": count,
+            "duration": duration,
+            "amount": amount,
+            "headline": headline,
+            "hidden_fields": hidden_fields,
+            "indent_json": indent_json,
+        }
         self._templates.globals |= {
             "queue": describe_queue(data.queue),
             "states": STATES,
@@ -144,10 +162,21 @@ class Pages:
         return self._page(request, "message", text=text, reading=self.data.find(text) if text else None)
 
     def dead(self, request: Request) -> Response:
-        """List the errors of dead letters, or the dead letters with one error."""
-        kind = request.query_params.get("error")
-        reading: Any = self.data.error_kinds() if kind is None else self.data.dead_letters(kind)
-        return self._page(request, "dead", kind=kind, reading=reading)
+        """List dead letters, the newest first. The first page of all of them also counts their errors."""
+        query = request.query_params
+        kind, prefix = query.get("error") or None, query.get("prefix") or None
+        position = POSITION.fullmatch(query.get("before", ""))
+        before = (float(position[1]), int(position[2])) if position else None
+        values: dict[str, Any] = {"kind": kind, "prefix": prefix, "shown": _shown(request, ERRORS_ON_PAGE)}
+        errors = None if kind or before else self.data.error_kinds(prefix)
+        return self._page(
+            request, "dead", errors=errors, reading=self.data.dead_letters(prefix, kind, before), **values
+        )
+
+    def limits(self, request: Request) -> Response:
+        """List the limits. The query can have the values of one that the user wants to change."""
+        values: dict[str, Any] = {"given": request.query_params, "shown": _shown(request, LIMITS_ON_PAGE)}
+        return self._page(request, "limits", reading=self.data.limits(), **values)
 
     def schedules(self, request: Request) -> Response:
         return self._page(request, "schedules", reading=self.data.schedules())
@@ -158,8 +187,6 @@ class Pages:
     async def act(self, request: Request) -> Response:
         """Apply an action, or ask the user to confirm it."""
         form = await read_form(request)
-        if form is None:
-            raise HTTPException(403, "This form is too old. Go back, reload the page and try again.")
         return await run_in_threadpool(self._act, request, form)
 
     def _act(self, request: Request, form: dict[str, str]) -> Response:
@@ -168,18 +195,21 @@ class Pages:
         action = ACTIONS[name]
         confirmed = form.pop("count", "")
         try:
-            wanted, number = Filter.of(form), int(confirmed) if confirmed else None
+            wanted, number = Filter.of(form), int(confirmed) if confirmed else 0
         except ValueError as error:
-            raise HTTPException(400, "The form is not complete.") from error
-        result = action.run(self.data.transport, wanted, number, access(request).user)
-        if result.text is None:
+            raise HTTPException(400, "A number in the form is not valid. Nothing was changed.") from error
+        try:
+            result = action.run(self.data.transport, wanted, number, access(request).user)
+        except InvalidMessage as error:
+            raise HTTPException(400, f"Nothing was changed: {error}. Go back to correct it.") from error
+        if not isinstance(result, str):
             values: dict[str, Any] = {"action": action, "name": name, "form": form, "wanted": wanted, "back": back}
-            return self._page(request, "confirm", number=result.count, before=confirmed, **values)
+            return self._page(request, "confirm", found=result, before=confirmed, **values)
         self.data.reads.expire()
         base = request.scope.get("root_path", "")
         # Only a path of this application, so that no form can lead to another site.
         answer = RedirectResponse(base + "/" + back.lstrip("/\\"), 303)
-        answer.set_cookie(NOTICE, quote(result.text), max_age=30, path=base or "/", httponly=True, samesite="strict")
+        answer.set_cookie(NOTICE, quote(result), max_age=30, path=base or "/", httponly=True, samesite="strict")
         return answer
 
     def http_error(self, request: Request, error: Exception) -> Response:
@@ -223,6 +253,13 @@ def duration(seconds: float | None) -> str:
     if seconds is None:
         return "unknown"
     return age(seconds) if seconds >= 1 else f"{seconds * 1000:,.0f} ms"
+
+
+def _shown(request: Request, size: int) -> range:
+    """Return the positions of the rows that a page shows of a long list."""
+    skip = request.query_params.get("skip", "")
+    start = int(skip) if re.fullmatch(r"\d{1,9}", skip) else 0
+    return range(start, start + size)
 
 
 def _link(base: str, path: str, **query: Any) -> str:

@@ -9,11 +9,13 @@ from itertools import pairwise
 from .data import Point
 
 WIDTH, HEIGHT = 300, 48
+# The legend has the mean rate of this many seconds. A slow queue has no message between most two points.
+MEAN_SECONDS = 30
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """A line of a chart, with its newest value and the points of the SVG line."""
+    """A line of a chart, with its recent value and the points of the SVG line."""
 
     name: str
     last: float
@@ -60,8 +62,9 @@ def _chart(title: str, unit: str, points: Sequence[Point], series: dict[str, Cal
     def place(point: Point, value: float) -> str:
         return f"{(point.at - start) / seconds * WIDTH:.1f},{HEIGHT - value / (highest or 1) * (HEIGHT - 2) - 1:.1f}"
 
+    recent = next((point for point in points[:-1] if point.at >= points[-1].at - MEAN_SECONDS), points[-2])
     lines = []
     for name, line in values.items():
         drawn = [place(points[0], line[0]), *map(place, points[1:], line)]
-        lines.append(Line(name, line[-1], " ".join(drawn)))
+        lines.append(Line(name, series[name](recent, points[-1]), " ".join(drawn)))
     return Chart(title, unit, highest, seconds, lines)

@@ -11,7 +11,7 @@ import secrets
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
 from typing import TypeAlias
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import urlsplit
 
 from starlette.datastructures import MutableHeaders
 from starlette.requests import Request
@@ -29,7 +29,6 @@ user has it, otherwise None."""
 # The permissions in addition to the names of the actions.
 VIEW, PAYLOAD = "view", "payload"
 TOKEN = "rqfast_token"
-MAX_FORM = 1 << 20
 
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -172,19 +171,6 @@ class Guard:
         if user is not None and not isinstance(user, str):
             raise TypeError(f"allow must return the name of the user or None, got {type(user).__name__}")
         return user or None
-
-
-async def read_form(request: Request) -> dict[str, str] | None:
-    """Return the fields of a form. Return None if it does not come from a page that this browser has loaded."""
-    body = bytearray()
-    async for chunk in request.stream():
-        body += chunk
-        if len(body) > MAX_FORM:
-            return None
-    form = dict(parse_qsl(body.decode("utf-8", "replace"), keep_blank_values=True))
-    expected = request.cookies.get(TOKEN, "")
-    is_known = hmac.compare_digest(form.pop("token", "").encode(), expected.encode())
-    return form if is_known and expected else None
 
 
 def _is_known(host: str, hosts: Collection[str]) -> bool:

@@ -11,6 +11,9 @@ from .. import validation
 from ..errors import ConfigError
 from ..messages import Duration
 
+# How often a message can fail in a row before it is delayed even without a back-off.
+QUICK_FAILURES = 10
+
 
 @dataclass(frozen=True, slots=True)
 class Exponential:
@@ -65,3 +68,8 @@ def as_backoff(value: Backoff | None) -> Callable[[int], float]:
         return lambda attempt: validation.seconds(value(attempt), "backoff")
     seconds = 0.0 if value is None else validation.option_seconds(value, "backoff", positive=False)
     return lambda attempt: seconds
+
+
+def default_delay(failures: int) -> float:
+    """Return the seconds to wait after this many failures in a row, if nothing else would end the retries."""
+    return 0.0 if failures < QUICK_FAILURES else Exponential(first=0.5, most=30).delay(failures - QUICK_FAILURES + 1)

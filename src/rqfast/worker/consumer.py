@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -14,13 +15,17 @@ from .._core import ClaimFuture
 from ..errors import OutcomeUnknown, RqfastError, StatementError, Unavailable
 from ..hooks import HookSet
 from .delivery import MAX_BACKOFF, MIN_BACKOFF, Delivery, State
-from .handler import DaemonThreadPool, HandlerRunner
+from .handler import HandlerRunner
 from .hook_events import EventEmitter
+from .job_routes import JobRoutes, has_scheduled
 from .outcomes import Counts, Outcome
+from .prefetch import Prefetch, WaitingSlot
 from .run_acks import RunAcks
 from .settlement import Settler
 from .sources import MessageSource
 from .subscription import Subscription
+from .suspects import Quarantine, Suspects
+from .threads import DaemonThreadPool
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -63,6 +68,7 @@ class Consumer:
         visibility: float,
         hooks: HookSet,
         threads: DaemonThreadPool,
+        quarantine: Quarantine,
         now: Callable[[], float],
         on_fatal: Callable[[BaseException], None],
     ) -> None:
@@ -79,6 +85,7 @@ class Consumer:
         self._phases: dict[asyncio.Task[None], Phase] = {}
         self._resumed = asyncio.Event()
         self._resumed.set()
+        self._is_paused = self._is_held = False
         self._stopping = asyncio.Event()
         self._outage = OutageLog(self.name)
         # A constraint or a trigger of a user table can refuse a claim.
@@ -88,14 +95,24 @@ class Consumer:
         self._settler = Settler(subscription, source, visibility, self.events)
         self.active: set[Delivery] = self._settler.active
         self.counts: Counts = self._settler.counts
+        self.routes: JobRoutes | None = None
         self.handler_calls: int = 0
         self.handler_seconds: float = 0.0
         self._handler = HandlerRunner(subscription, source, self._settler, threads, self._stopping)
+        handle = self._handle if subscription.run is None else self._handle_run
+        self._suspects = Suspects(self, quarantine, self._settler, self._delivery, handle)
+        self._prefetch: Prefetch | None = None
+        if subscription.prefetch:
+            self._prefetch = Prefetch(
+                source, self._slots, visibility, subscription.max_attempts, now, self._unclaim_waiting
+            )
 
     # -- slots --------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        for _ in range(self._slots):
+        if self._prefetch is not None:
+            self._prefetch.read_urgent_prefixes()
+        for _ in range(self._slots + math.ceil(self.subscription.prefetch / self._limit)):
             self._start_slot()
 
     def _start_slot(self) -> None:
@@ -129,9 +146,8 @@ class Consumer:
                 self._phases[task] = Phase.CLAIMING
                 try:
                     if not self._resumed.is_set():
-                        if next_claim is not None:
-                            next_claim.drop()
-                            next_claim = None
+                        _drop(next_claim)
+                        next_claim = None
                         await self._resumed.wait()
                     # After an outage, a claim that waits would report the recovery only when a message arrives.
                     claimed = await (next_claim or self.source.claim(self._limit, waits=not self._outage.is_down))
@@ -141,14 +157,15 @@ class Consumer:
                     await asyncio.sleep(backoff)
                     backoff = min(backoff * 2, MAX_BACKOFF)
                     continue
-                self._phases[task] = Phase.HANDLING
                 next_claim = None
                 backoff = MIN_BACKOFF
                 self._outage.log_recovery()
-                if claimed:
-                    messages = claimed if type(claimed) is list else [claimed]
-                    handle = self._handle if self.subscription.run is None else self._handle_run
-                    settlements = await handle(task, messages, time.monotonic() - idle_since)
+                messages = claimed if type(claimed) is list else [claimed] if claimed else []
+                if self.routes is not None and has_scheduled(messages):
+                    self._phases[task] = Phase.HANDLING
+                    messages = await self.routes.keep_own(self, messages)
+                if messages:
+                    settlements = await self._work(task, messages, idle_since)
                     if self._resumed.is_set() and not self._stopping.is_set():
                         # The settlements are already queued, so this claim joins their request.
                         next_claim = self.source.claim(self._limit, waits=False)
@@ -157,8 +174,42 @@ class Consumer:
                         await settlement
                     idle_since = time.monotonic()
         finally:
-            if next_claim is not None:
-                next_claim.drop()
+            _drop(next_claim)
+
+    async def adopt(self, message: Any) -> None:
+        """Start to handle a run of this periodic job that another subscription has claimed."""
+        if self._stopping.is_set():
+            await self.unclaim([message])
+            return
+
+        async def handle() -> None:
+            settlements = await self._suspects.handle(task, [message], 0.0)
+            self._phases[task] = Phase.SETTLING
+            for settlement in settlements:
+                await settlement
+
+        task = self._loop.create_task(handle(), name=f"rqfast: {self.name}")
+        self._phases[task] = Phase.HANDLING
+        task.add_done_callback(self._on_slot_ended)
+
+    async def unclaim(self, messages: list[Any]) -> None:
+        """Return messages that no handler has seen to their groups."""
+        task = asyncio.current_task()
+        assert task is not None
+        if messages:
+            await self._settler.unclaim([self._delivery(task, message) for message in messages])
+
+    async def _work(self, task: asyncio.Task[None], messages: list[Any], idle_since: float) -> list[Awaitable[object]]:
+        """Handle claimed messages as soon as a handler is free. See `_handle`."""
+        waited = time.monotonic() - idle_since
+        if self._prefetch is not None and not await self._prefetch.acquire(task, messages):
+            return []
+        self._phases[task] = Phase.HANDLING
+        try:
+            return await self._suspects.handle(task, messages, waited)
+        finally:
+            if self._prefetch is not None:
+                self._prefetch.release()
 
     async def _handle(self, task: asyncio.Task[None], messages: list[Any], waited: float) -> list[Awaitable[object]]:
         """Run the handler and start to settle the messages. Return what to await for that.
@@ -202,8 +253,6 @@ class Consumer:
                 done += 1
                 if done == count:
                     break
-                # Other tasks must run even if the handler never waits. One of them may stop the worker.
-                await asyncio.sleep(0)
                 if acks.is_late or self._stopping.is_set() or not self._resumed.is_set():
                     self._settler.start_unclaim([self._delivery(task, run[done])])
                     break
@@ -235,27 +284,48 @@ class Consumer:
         return is_done
 
     async def _unclaim_expired(self, deliveries: list[Delivery]) -> list[Delivery]:
-        """Unclaim messages whose lease has expired because the process stalled. Return the other messages."""
+        """Unclaim messages that have expired, or whose lease has because the process stalled. Return the others."""
         needed = self.visibility * MIN_LEASE_FRACTION
-        expired = [delivery for delivery in deliveries if delivery.message.remaining() < needed]
+        expired = [
+            one for one in deliveries if one.message.remaining() < needed or self.source.has_expired(one.message)
+        ]
         if not expired:
             return deliveries
-        log.warning(
-            "%s: the leases of %d messages expired before their handler could start; the messages are returned to "
-            "their groups. If this happens often, raise visibility (%g s)", self.name, len(expired), self.visibility,
-        )  # fmt: skip
+        if stalled := sum(one.message.remaining() < needed for one in expired):
+            log.warning(
+                "%s: the leases of %d messages expired before their handler could start; the messages are returned to "
+                "their groups. If this happens often, raise visibility (%g s)", self.name, stalled, self.visibility,
+            )  # fmt: skip
         tasks = self._settler.start_unclaim(expired)
         valid = [delivery for delivery in deliveries if delivery not in expired]
         if not valid:
             await asyncio.wait(tasks)
         return valid
 
+    def _waiting_deliveries(self, slot: WaitingSlot) -> list[Delivery]:
+        """Return the deliveries of prefetched messages. The first message of a run stands for all."""
+        return [self._delivery(slot.task, message) for message in slot.messages[: self.subscription.batch or 1]]
+
+    def _unclaim_waiting(self, slot: WaitingSlot) -> None:
+        self._settler.start_unclaim(self._waiting_deliveries(slot))
+
     # -- leases -------------------------------------------------------------------------------------------
 
     def due_for_extension(self) -> list[Delivery]:
         """Return the messages with at most half of their lease left. Any thread may call this."""
         half = self.visibility / 2
-        return [one for one in self.active.copy() if one.message.remaining() <= half and not one.lease_lost]
+        due = [one for one in self.active.copy() if one.message.remaining() <= half and not one.lease_lost]
+        for slot in () if self._prefetch is None else self._prefetch.waiting():
+            # They cannot go back in time if a handler blocks the loop.
+            if slot.messages[0].remaining() <= half:
+                due += self._waiting_deliveries(slot)
+        return due
+
+    def check_prefetched(self) -> None:
+        """Unclaim prefetched messages that cannot wait any longer. Any thread may call this."""
+        if self._prefetch is not None:
+            with suppress(RuntimeError):  # The loop is closed.
+                self._loop.call_soon_threadsafe(self._prefetch.check)
 
     def on_lease_lost(self, delivery: Delivery) -> None:
         """Cancel the handler of a message whose lease was lost. Any thread may call this."""
@@ -299,12 +369,37 @@ class Consumer:
     @property
     def paused(self) -> bool:
         """Whether it claims nothing until `resume`."""
-        return not self._resumed.is_set()
+        return self._is_paused
+
+    @property
+    def is_serving(self) -> bool:
+        return not self._is_paused and not self._stopping.is_set()
+
+    @property
+    def is_unclaiming(self) -> bool:
+        return bool(self._settler.tasks)
 
     def pause(self) -> None:
-        """Stop claiming. Messages in work are not affected."""
-        if self._resumed.is_set():
+        """Stop claiming, and unclaim prefetched messages. Messages in work are not affected."""
+        self._is_paused = True
+        self._update_claiming()
+
+    def resume(self) -> None:
+        self._is_paused = False
+        self._update_claiming()
+
+    def hold_claims(self, hold: bool) -> None:
+        """Pause or resume for a suspect. This is independent of the user's `pause`."""
+        self._is_held = hold
+        self._update_claiming()
+
+    def _update_claiming(self) -> None:
+        if not self._is_paused and not self._is_held:
+            self._resumed.set()
+        elif self._resumed.is_set():
             self._resumed.clear()
+            if self._prefetch is not None:
+                self._prefetch.return_all()
             for task in self._tasks_in(Phase.CLAIMING):
                 # Cancelling the task cancels its claim. A new task takes over the slot.
                 del self._phases[task]
@@ -312,12 +407,11 @@ class Consumer:
                 task.cancel()
                 self._start_slot()
 
-    def resume(self) -> None:
-        self._resumed.set()
-
     def stop_claiming(self) -> None:
         """Stop claiming for good. Slots end when they have no message in work."""
         self._stopping.set()
+        if self._prefetch is not None:
+            self._prefetch.return_all()
         for task in self._tasks_in(Phase.CLAIMING):
             task.cancel()
 
@@ -356,6 +450,11 @@ class Consumer:
             task.remove_done_callback(self._on_slot_ended)
         self._phases.clear()
         return tasks
+
+
+def _drop(claim: ClaimFuture | None) -> None:
+    if claim is not None:
+        claim.drop()
 
 
 class OutageLog:

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Mapping, MutableMapping
+from collections.abc import Callable, Mapping, MutableMapping
+from datetime import datetime, timedelta
 from functools import partial
-from inspect import isawaitable, iscoroutinefunction
 from typing import TYPE_CHECKING, Any
 
 from .. import validation
-from ..errors import RqfastError
+from ..errors import InvalidMessage, RqfastError
 from ..messages import Duration, Header, PublishItem
+from ..old_forms import OldContext
 from ..sql.user_statements import check_statements
-from .outcomes import HandlerAsleep, Sleep
+from .steps import Steps
+from .threads import run_on_loop
 
 if TYPE_CHECKING:
     from .delivery import Delivery
@@ -30,12 +32,13 @@ class MessageLogger(logging.LoggerAdapter[logging.Logger]):
         return f"[group {extra['group']!r} seq {extra['seq']} attempt {extra['attempt']}] {msg}", kwargs
 
 
-class Context:
+class Context(OldContext):
     """The message that a handler works on."""
 
-    __slots__ = ("_delivery", "_log", "_loop")
+    __slots__ = ("_delivery", "_log", "_loop", "_running")
 
-    def __init__(self, delivery: Delivery) -> None:
+    def __init__(self, delivery: Delivery, running: Steps | None = None) -> None:
+        self._running = running or Steps()
         self._delivery = delivery
         self._loop = asyncio.get_running_loop()
         self._log: MessageLogger | None = None
@@ -106,6 +109,8 @@ class Context:
         An async handler must await this. If the function fails, nothing is saved, and the next attempt calls it again.
         If the process dies after the call and before the result is saved, the next attempt calls it again, too.
 
+        What the function passes to `publish` and `execute` commits with the result, exactly once.
+
         Args:
             name: identifies the step in all attempts (str). Each step of a handler needs its own.
             function: an async or a plain function. Plain functions of an async handler run in a thread.
@@ -113,10 +118,12 @@ class Context:
             **kwargs: its keyword arguments.
 
         Returns:
-            The result as it was saved: up to 256 KiB of JSON. For example, a tuple becomes a list.
+            The result as it was saved: up to 256 KiB of JSON. For example, a model becomes a dict.
 
         Raises:
+            TypeError, InvalidMessage: the result cannot be saved. The message is not retried after that.
             LeaseLost: the lease no longer holds the message, and the result was not saved.
+            StatementError, SchemaError: the database refused a statement of the step, and nothing was saved.
 
         Example:
             >>> charge = await ctx.step("charge", charge_card, order, idempotency_key=f"order-{ctx.id}")
@@ -126,46 +133,11 @@ class Context:
                 f"ctx.step({name!r}, ..) takes a function and its arguments, such as charge_card and order, "
                 f"got a {type(function).__name__}"
             )
-        call = partial(function, *args, **kwargs)
-        if _has_loop():
-            self._delivery.open_steps += 1
-            return self._step(name, call)
-        saved = run_on_loop(self._loop, self._delivery.begin_step(name))
-        if saved is not None:
-            return saved.result
-        try:
-            result = call()
-            if asyncio.iscoroutine(result):
-                result = run_on_loop(self._loop, result)
-            return run_on_loop(self._loop, self._delivery.save_step(name, result))
-        except BaseException:
-            self._delivery.forget_step(name)
-            raise
+        steps = self._running
+        step = steps.call(self._delivery, name, partial(function, *args, **kwargs))
+        return steps.must_await(steps.run(step)) if _has_loop() else steps.run_plain(step)
 
-    async def _step(self, name: str, call: Callable[[], Any]) -> Any:
-        try:
-            return await self._run_step(name, call)
-        finally:
-            self._delivery.open_steps -= 1
-
-    async def _run_step(self, name: str, call: Callable[[], Any]) -> Any:
-        saved = await run_on_loop(self._loop, self._delivery.begin_step(name))
-        if saved is not None:
-            return saved.result
-        try:
-            result = call() if iscoroutinefunction(call) else await run_on_loop(self._loop, self._in_thread(call))
-            if isawaitable(result):
-                result = await result
-            # If the worker stops now, it still saves what has happened.
-            return await asyncio.shield(run_on_loop(self._loop, self._delivery.save_step(name, result)))
-        except BaseException:
-            self._delivery.forget_step(name)
-            raise
-
-    async def _in_thread(self, call: Callable[[], Any]) -> Any:
-        return await self._delivery.threads.run(call)
-
-    def sleep(self, duration: Duration, *, name: str = "sleep") -> Any:
+    def sleep(self, duration: Duration | datetime, *, name: str = "sleep") -> Any:
         """Continue later. The worker handles other messages in the meantime, and the group waits.
 
         An async handler must await this. The handler ends here. When the time is over, it is called again from its
@@ -173,7 +145,8 @@ class Context:
         count as an attempt.
 
         Args:
-            duration: seconds (float) or a timedelta.
+            duration: seconds (float), a timedelta, or the end as a datetime with a time zone. If that is not in the
+                future, the call returns at once.
             name: identifies the sleep in all attempts (str). A handler with several sleeps must name them.
 
         Example:
@@ -181,36 +154,42 @@ class Context:
             >>> await ctx.sleep(timedelta(days=1))
             >>> await ctx.step("tips", send_mail, user, "tips")
         """
-        seconds = validation.seconds(duration, "duration")
+        seconds = self._seconds_of(duration)
         if self._delivery.subscription.batch is not None:
             raise RqfastError("ctx.sleep() cannot be used with batch=; return Retry(delay) for a message instead")
-        self._delivery.open_steps += 1
-        return run_on_loop(self._loop, self._sleep(name, seconds))
+        steps = self._running
+        step = steps.call(self._delivery, name)
+        if _has_loop():
+            return steps.must_await(steps.sleep(step, seconds))
+        steps.sleep_plain(step, seconds)
+        return None
 
-    async def _sleep(self, name: str, seconds: float) -> None:
-        try:
-            saved = await self._delivery.begin_step(name)
-        except BaseException:
-            self._delivery.open_steps -= 1
-            raise
-        if saved is None:
-            raise HandlerAsleep(Sleep(name, seconds))
-        # The sleep is over, or an operator has released the group.
-        self._delivery.open_steps -= 1
+    def _seconds_of(self, duration: object) -> float:
+        if isinstance(duration, datetime):
+            if duration.utcoffset() is None:
+                raise InvalidMessage(f"the end of a sleep must have a time zone, got {duration}", "duration")
+            duration = duration.timestamp() - self._delivery.source.time_of_day()
+        elif isinstance(duration, timedelta):
+            duration = duration.total_seconds()
+        is_over = isinstance(duration, validation.NUMBER_TYPES) and float(duration) < 0
+        return 0.0 if is_over else validation.seconds(duration, "duration")
 
     def publish(self, *messages: PublishItem) -> None:
-        """Publish messages in the transaction of this message's Ack. This needs `transactional=True`."""
+        """Publish messages with this message's Ack, or with the calling step. This needs `transactional=True`."""
         self._require_transactional("publish")
-        self._delivery.publish += messages
+        if not self._running.collect(messages, ()):
+            self._delivery.publish += messages
 
     def execute(self, sql: str, *parameters: Any) -> None:
-        """Run a statement in the transaction of this message's Ack. This needs `transactional=True`.
+        """Run a statement with this message's Ack, or with the calling step. This needs `transactional=True`.
 
         Raises:
             TypeError, InvalidMessage: the statement cannot be part of a transaction of the queue.
         """
         self._require_transactional("execute")
-        self._delivery.statements += check_statements([[sql, *parameters]], "execute")
+        statements = check_statements([[sql, *parameters]], "execute")
+        if not self._running.collect((), statements):
+            self._delivery.statements += statements
 
     def _require_transactional(self, method: str) -> None:
         if not self._delivery.subscription.transactional:
@@ -237,17 +216,3 @@ def _has_loop() -> bool:
     except RuntimeError:
         return False
     return True
-
-
-def run_on_loop(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, Any]) -> Any:
-    """Run a coroutine on the worker's loop.
-
-    On a running loop, return an awaitable. In a thread without a loop, wait for the result and return it.
-    """
-    try:
-        running = asyncio.get_running_loop()
-    except RuntimeError:
-        return asyncio.run_coroutine_threadsafe(work, loop).result()
-    if running is loop:
-        return loop.create_task(work)
-    return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, loop))

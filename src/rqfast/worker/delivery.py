@@ -3,27 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any
 
-import orjson
-
-from .. import validation
-from .._core import Lease, check_id
-from ..errors import LeaseLost, OutcomeUnknown, RqfastError, Unavailable
-from ..messages import PublishItem, Step
+from .._core import Lease
+from ..errors import LeaseLost
+from ..messages import PublishItem
 
 if TYPE_CHECKING:
-    from .handler import DaemonThreadPool
-    from .inbox_row import Row
+    from ..inbox.row import Row
     from .sources import MessageSource
     from .subscription import Subscription
-
-
-log: logging.Logger = logging.getLogger("rqfast.worker")
+    from .threads import DaemonThreadPool
 
 # The delay between two tries while the database is down, in seconds. It doubles up to the maximum.
 MIN_BACKOFF, MAX_BACKOFF = 0.05, 2.0
@@ -56,7 +50,11 @@ class Delivery:
         publish: messages to publish with the Ack, collected by `Context.publish`.
         statements: statements to run with the Ack, collected by `Context.execute`.
         steps: the steps of this attempt, by name. None until the step has a result.
-        open_steps: how many calls of `Context.step` and `Context.sleep` have not ended.
+        saved: the saved results of steps, by name. None until they were read.
+        unsavable: the errors of steps whose function has succeeded, but whose result can never be saved.
+        time_limit: when the handler's time is over on the queue's clock, and what to call then. `TestWorker` needs it.
+        has_returned: whether the handler has ended without an exception.
+        is_overdue: whether the handler has exceeded its timeout and cannot be stopped.
     """
 
     message: Lease[Any] | Row
@@ -71,9 +69,16 @@ class Delivery:
     publish: list[PublishItem] = field(default_factory=list)
     statements: list[Any] = field(default_factory=list)
     steps: dict[str, Any] = field(default_factory=dict)
-    open_steps: int = 0
-    _saved_steps: dict[str, Step] | None = None
+    saved: dict[str, Any] | None = None
+    unsavable: dict[str, Exception] = field(default_factory=dict)
+    time_limit: tuple[float, Callable[[], None]] | None = None
+    has_returned: bool = False
+    is_overdue: bool = False
     _started: float = 0.0
+
+    @property
+    def has_started(self) -> bool:
+        return self._started > 0
 
     def start(self) -> None:
         self.state = State.RUNNING
@@ -83,6 +88,11 @@ class Delivery:
         self.duration = time.monotonic() - self._started
         if self.state is State.RUNNING:
             self.state = State.SETTLING
+
+    @property
+    def seconds_since_start(self) -> float:
+        """How long ago the handler was called. 0 if it was not."""
+        return time.monotonic() - self._started if self._started else 0.0
 
     @property
     def settling_seconds(self) -> float | None:
@@ -105,56 +115,9 @@ class Delivery:
             raise LeaseLost(self.message.seq, self.message.group_id, "extend")
         return self.message.expires_at
 
-    async def begin_step(self, name: str) -> Step | None:
-        """Return the step that an earlier attempt has saved. None means that it must be run now.
-
-        Raises:
-            RqfastError: this attempt has used the name before.
-        """
-        if check_id(name, "name") in self.steps:
-            raise RqfastError(
-                f"the handler uses the name {name!r} twice in one attempt; give each step and each sleep its own name, "
-                "because the next attempt finds it by that"
-            )
-        self.steps[name] = None
-        try:
-            if self._saved_steps is None:
-                # Even a first attempt can find some, because a sleep and a stopped worker do not count.
-                self._saved_steps = await self.source.steps(self.message)
-        except BaseException:
-            self.forget_step(name)
-            raise
-        saved = self._saved_steps.get(name)
-        if saved is not None:
-            self.steps[name] = saved.result
-        return saved
-
-    def forget_step(self, name: str) -> None:
-        """Note that a step has failed. The handler may try it again."""
-        del self.steps[name]
-
-    async def save_step(self, name: str, result: Any) -> Any:
-        """Save the result of a step, however long that takes. Return what later attempts will get.
-
-        Raises:
-            TypeError, InvalidMessage: the result is not JSON, or too long.
-            LeaseLost: another worker may have the message now.
-        """
-        result = orjson.loads(validation.step_result(name, result))
-        backoff = MIN_BACKOFF
-        while True:
-            try:
-                await self.source.save_step(self.message, name, result)
-                break
-            except LeaseLost:
-                self.lease_lost = True
-                raise
-            except (Unavailable, OutcomeUnknown) as error:
-                log.warning("could not save step %r of %s, retrying: %s", name, self, error, extra=self.log_fields)
-                await asyncio.sleep(backoff)
-                backoff = min(backoff * 2, MAX_BACKOFF)
-        self.steps[name] = result
-        return result
+    @property
+    def overdue_text(self) -> str:
+        return f"{self.subscription.name}: {self} has run for more than {self.subscription.timeout:g} s"
 
     @property
     def log_fields(self) -> dict[str, Any]:

@@ -4,16 +4,33 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import OrderedDict
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..text import describe_exception, describe_for_log, handler_exc_info
+from .backoff import default_delay
 from .context import Context
 from .delivery import Delivery
 from .outcomes import Ack, Counts, Dead, Outcome, Retry, as_outcome
+from .steps import Steps
 from .subscription import Subscription
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
+
+# For how many messages a subscription remembers their failures.
+MAX_REMEMBERED = 100_000
+
+# From this attempt on, and in its last one, a message whose batch has failed is handled alone.
+ALONE_FROM_ATTEMPT = 3
+
+
+class Retried(NamedTuple):
+    """The last attempt of a message that ended in this process, and the failures in a row until then."""
+
+    attempt: int = 0
+    failures: int = 0
+    has_returned: bool = False
 
 
 def is_failure(error: BaseException) -> bool:
@@ -41,6 +58,41 @@ class FailurePolicy:
         self._name = subscription.name
         self._visibility = visibility
         self._counts = counts
+        self._retried: OrderedDict[Any, Retried] = OrderedDict()
+
+    def _failures_in_a_row(self, delivery: Delivery) -> int:
+        """Count as if this attempt fails. So do attempts in other processes, whose outcome is unknown."""
+        attempt, failures, _ = self._retried.get(delivery.message.seq, Retried())
+        if delivery.message.attempts < attempt:
+            attempt = failures = 0  # It was replaced or redriven.
+        return failures + max(1, delivery.message.attempts - attempt)
+
+    def _attempt(self, delivery: Delivery) -> int:
+        """Return which attempt this is, also for a table that does not count them."""
+        inbox = self._subscription.inbox
+        return delivery.message.attempts if inbox is None or inbox.has("attempt") else self._failures_in_a_row(delivery)
+
+    def may_fail_its_batch(self, delivery: Delivery) -> bool:
+        """Return whether a message must be handled alone, because it may be why its batches raise exceptions."""
+        if self.was_retried_here(delivery.message) and self._retried.get(delivery.message.seq, Retried()).has_returned:
+            return False
+        attempt = self._attempt(delivery)
+        return attempt >= ALONE_FROM_ATTEMPT or 1 < attempt == self._subscription.max_attempts
+
+    def was_retried_here(self, message: Any) -> bool:
+        """Return whether the previous attempt of a message has ended in this process."""
+        return self._retried.get(message.seq, Retried()).attempt == int(message.attempts) - 1
+
+    def _remember(self, delivery: Delivery, outcome: Outcome) -> None:
+        failures = 0 if delivery.error is None else self._failures_in_a_row(delivery)
+        attempt = delivery.message.attempts - (not outcome.count)
+        self._retried[delivery.message.seq] = Retried(attempt, failures, delivery.has_returned)
+        if len(self._retried) > MAX_REMEMBERED:
+            self._retried.popitem(last=False)
+
+    def forget(self, delivery: Delivery) -> None:
+        """Forget a message that is done. A table may use its id again."""
+        self._retried.pop(delivery.message.seq, None)
 
     async def failed(self, delivery: Delivery, error: BaseException, *, use_on_error: bool = True) -> Outcome:
         """Return the outcome of a message whose handler raised an exception."""
@@ -54,7 +106,13 @@ class FailurePolicy:
             exc_info=handler_exc_info(error), extra=delivery.log_fields,
         )  # fmt: skip
         if outcome is None:
-            outcome = await self._run_on_error(delivery, error) or self._retry(delivery, error)
+            try:
+                # Like a handler, it must not be able to cancel the worker's task.
+                outcome = await asyncio.create_task(self._run_on_error(delivery, error))
+            except asyncio.CancelledError:
+                if is_task_cancelled():
+                    raise
+            outcome = outcome or self._retry(delivery, error)
             log.warning(
                 "%s: on_error was called for %s, %s", self._name, delivery, self._describe(delivery, outcome),
                 extra=delivery.log_fields,
@@ -63,13 +121,15 @@ class FailurePolicy:
 
     def _retry(self, delivery: Delivery, error: BaseException) -> Retry:
         """Return the usual outcome of a failure."""
-        delay = 0.0
+        subscription = self._subscription
+        delay = 0.0 if subscription.max_attempts else default_delay(self._failures_in_a_row(delivery))
         try:
-            delay = self._subscription.retry_delay(delivery.message.attempts)
+            if subscription.backoff is not None:
+                delay = subscription.retry_delay(self._attempt(delivery))
         except BaseException as failure:
             if not is_failure(failure):
                 raise
-            log.exception("%s: backoff= failed, retrying now", self._name)
+            log.exception("%s: backoff= failed, %s", self._name, Retry(delay).action)
         retry = Retry(delay)
         retry.error = describe_exception(error)
         return retry
@@ -79,9 +139,15 @@ class FailurePolicy:
         on_error = self._subscription.on_error
         assert on_error is not None
         try:
-            result = on_error(error, Context(delivery))
+            steps = Steps()
+            steps.enter_handler()
+            result = on_error(error, Context(delivery, steps))
             if asyncio.iscoroutine(result):
-                result = await result
+                try:
+                    async with asyncio.timeout(self._subscription.timeout):
+                        result = await result
+                finally:
+                    await steps.finish()
             if result is None:
                 return None
             outcome = as_outcome(result)
@@ -131,6 +197,9 @@ class FailurePolicy:
 
     def finalize(self, delivery: Delivery, outcome: Outcome) -> Outcome:
         """Apply `max_attempts` to the outcome, and add to an Ack what the handler wants to commit with it."""
+        if not outcome.is_final:
+            self._remember(delivery, outcome)
+            outcome = _unsavable(delivery) or outcome
         if self._gives_up(delivery, outcome):
             verb = "not done" if outcome.error is None else "failed"
             return _dead(f"{verb} after {_attempts(delivery)}", outcome.error)
@@ -147,6 +216,8 @@ class FailurePolicy:
 
     def _describe(self, delivery: Delivery, outcome: Outcome) -> str:
         """Describe for the log what the worker does next."""
+        if not outcome.is_final:
+            outcome = _unsavable(delivery) or outcome
         if self._gives_up(delivery, outcome):
             return f"giving up after {_attempts(delivery)}; {self._dead_letter_action()}"
         if isinstance(outcome, Dead):
@@ -168,6 +239,13 @@ def _dead(reason: str, error: str | None, with_statements: Sequence[Sequence[Any
     outcome = Dead(reason, with_statements=with_statements)
     outcome.error = error
     return outcome
+
+
+def _unsavable(delivery: Delivery) -> Dead | None:
+    """Return a dead letter if each further delivery would repeat a step that has succeeded."""
+    for name, error in delivery.unsavable.items():
+        return _dead(f"step {name!r} has run, but its result cannot be saved", describe_exception(error))
+    return None
 
 
 def _attempts(delivery: Delivery) -> str:

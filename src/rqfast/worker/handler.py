@@ -3,22 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import logging
-import queue
-import threading
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Iterator, Sequence
 from typing import Any
 
-from ..errors import RqfastError
-from .context import Context
+from .attempt import Attempt
 from .delivery import Delivery, State
 from .failures import is_failure, is_task_cancelled
-from .outcomes import HandlerAsleep, Outcome, as_outcome
+from .outcomes import Outcome, as_outcome
 from .settlement import Settler
 from .sources import MessageSource
 from .subscription import Subscription
+from .threads import DaemonThreadPool
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -66,13 +62,25 @@ class HandlerRunner:
                         raise
                     outcome = self._failures.undecodable(delivery, error)
             outcomes[delivery] = outcome
-        if payloads:
-            results = await self._results(list(payloads), list(payloads.values()))
-            for delivery, result in zip(payloads, results, strict=True):
+        for call in self._calls(list(payloads)):
+            results = await self._results(call, [payloads[delivery] for delivery in call])
+            for delivery, result in zip(call, results, strict=True):
                 outcome = None if result is None else await self._to_outcome(delivery, result)
                 if outcome is not None:
                     outcomes[delivery] = outcome
         return [(delivery, outcomes[delivery]) for delivery in deliveries if delivery in outcomes]
+
+    def _calls(self, deliveries: list[Delivery]) -> Iterator[list[Delivery]]:
+        """Split a batch. A message that keeps coming back gets its own call, or it would fail the others forever."""
+        if self._subscription.batch is None:
+            alone = deliveries
+        else:
+            alone = [one for one in deliveries if self._failures.may_fail_its_batch(one)]
+            if len(alone) < len(deliveries):
+                yield [one for one in deliveries if one not in alone]
+        for delivery in alone:
+            if not self._discard_if_lost(delivery):
+                yield [delivery]
 
     async def _results(
         self, deliveries: list[Delivery], payloads: list[Any]
@@ -86,8 +94,6 @@ class HandlerRunner:
             if await self._handle_cancellation(deliveries):
                 return [None] * len(deliveries)
             result: BaseException = error
-        except HandlerAsleep as asleep:
-            return [asleep.outcome]
         except BaseException as error:
             if not is_failure(error):
                 raise
@@ -99,9 +105,9 @@ class HandlerRunner:
         for delivery in deliveries:
             delivery.start()
         try:
-            result = await self._call(deliveries, payload)
-            if any(delivery.open_steps for delivery in deliveries):
-                raise RqfastError("the handler ended before its steps did; write `await` before ctx.step and ctx.sleep")
+            result = await Attempt(deliveries).run(payload)
+            for delivery in deliveries:
+                delivery.has_returned = True
             return result
         finally:
             for delivery in deliveries:
@@ -109,17 +115,6 @@ class HandlerRunner:
             if not self._stopping.is_set():
                 # The handler may have been cancelled and returned a result all the same.
                 _forget_cancellation()
-
-    async def _call(self, deliveries: Sequence[Delivery], payload: Any) -> Any:
-        handler, signature = self._subscription.handler, self._subscription.signature
-        arguments = [payload]
-        if signature.takes_context:
-            contexts = [Context(delivery) for delivery in deliveries]
-            arguments.append(contexts[0] if self._subscription.batch is None else contexts)
-        if signature.is_async:
-            return await handler(*arguments)
-        value = await self._threads.run(partial(handler, *arguments))
-        return await value if asyncio.iscoroutine(value) else value
 
     async def _to_outcome(self, delivery: Delivery, result: Outcome | BaseException) -> Outcome | None:
         """Convert the handler's result or error to the outcome to save.
@@ -191,73 +186,3 @@ def _for_all(result: Outcome | BaseException, count: int) -> Sequence[Outcome | 
             "with_statements= cannot cover them all; return a list with one outcome for each message"
         )
     return [result] * count
-
-
-class DaemonThreadPool:
-    """Runs plain handlers for a loop, each in its own thread. Threads are reused.
-
-    A handler that never returns must not keep the process alive. So these are daemon threads, unlike those of
-    `concurrent.futures`.
-
-    Args:
-        on_discarded: called on the loop when a result arrives that nobody awaits any more.
-    """
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, name: str, on_discarded: Callable[[], None]) -> None:
-        self._loop = loop
-        self._name = name
-        self._on_discarded = on_discarded
-        self._work: queue.SimpleQueue[tuple[asyncio.Future[Any], Callable[[], Any]] | None] = queue.SimpleQueue()
-        self._idle = threading.Semaphore(0)
-        self._count = 0
-
-    def run(self, work: Callable[[], Any]) -> asyncio.Future[Any]:
-        """Run a function in a copy of the caller's context. Return the future of its result."""
-        future: asyncio.Future[Any] = self._loop.create_future()
-        if not self._idle.acquire(blocking=False):
-            self._count += 1
-            threading.Thread(target=self._serve, name=f"{self._name}-{self._count}", daemon=True).start()
-        self._work.put((future, partial(contextvars.copy_context().run, work)))
-        return future
-
-    def _serve(self) -> None:
-        while (item := self._work.get()) is not None:
-            future, work = item
-            if future.cancelled():
-                # The message was unclaimed before the thread started.
-                self._idle.release()
-                continue
-            result, error = None, None
-            try:
-                result = work()
-            except BaseException as raised:
-                error = raised
-            # Count this thread as idle first, because the caller may start the next function at once.
-            self._idle.release()
-            try:
-                self._loop.call_soon_threadsafe(self._resolve, future, result, error)
-            except RuntimeError:
-                return  # The loop is closed.
-            del item, future, work, result, error
-
-    def _resolve(self, future: asyncio.Future[Any], result: Any, error: BaseException | None) -> None:
-        if future.done():
-            self._on_discarded()
-        elif error is None:
-            future.set_result(result)
-        else:
-            future.set_exception(
-                HandlerStopIteration(error) if isinstance(error, StopIteration | GeneratorExit) else error
-            )
-
-    def close(self) -> None:
-        """End idle threads now, and the others when their functions return."""
-        for _ in range(self._count):
-            self._work.put(None)
-
-
-class HandlerStopIteration(RuntimeError):
-    """A plain handler raised StopIteration or GeneratorExit, which a future cannot pass on."""
-
-    def __init__(self, error: BaseException) -> None:
-        super().__init__(f"the handler raised {error!r}")

@@ -44,7 +44,8 @@ class EventEmitter:
 
     def extended(self, delivery: Delivery, seconds: float) -> None:
         """Report that the lease was extended, and how long the call took."""
-        if self._hooks.extended:
+        # A prefetched message or a suspect may still wait for its handler. Hooks first hear of it in `claimed`.
+        if self._hooks.extended and delivery.has_started:
             message = delivery.message
             event = Event(self._name, message.group_id, message.seq, message.attempts, seconds, queue=self._queue)
             call_hooks(self._hooks.extended, "extended", event)

@@ -18,14 +18,15 @@ from ..dispatch import notify
 from ..errors import Closed, LeaseLost, RqfastError, Unavailable
 from ..inbox.inspect import prepare_statements
 from ..inbox.publish import stored_time, table_key
+from ..inbox.requests import MAX_SETTLED, InboxRequest, RowChange, SettlementQueue
+from ..inbox.row import Row
+from ..inbox.search import GroupCursor, PollTimer, RefusedRows
 from ..inbox.statements import DEAD, DONE, EXTEND, PARK, RETRY_LATER, UNCLAIM, UNLOCK, InboxStatements
+from ..inbox.statistics import CHECK_INTERVAL, statistics_cleanup
 from ..inbox.table import Address, Inbox, as_address
 from ..messages import PublishItem
 from ..text import escape_control_characters
 from ..transport.aio import AsyncTransport
-from .inbox_requests import MAX_SETTLED, InboxRequest, RowChange, SettlementQueue
-from .inbox_row import Row
-from .inbox_search import GroupCursor, PollTimer, RefusedRows
 from .sources import REFUSALS, MessageSource
 
 log: logging.Logger = logging.getLogger("rqfast")
@@ -88,6 +89,7 @@ class InboxSource(MessageSource):
         self._settlements = SettlementQueue(self._wake)
         self._claims: deque[PendingClaim] = deque()
         self._may_have_more = False
+        self._check_statistics_at = 0.0
         self._warned_no_delay = False
         self._timer = PollTimer(self._api.now, self._api.max_poll)
         self._task: asyncio.Task[None] | None = None
@@ -102,6 +104,17 @@ class InboxSource(MessageSource):
             SchemaError: the table or a column is missing.
         """
         self._sql = await prepare_statements(self._address, self._dead_letter, self._api.statements, self._api.read)
+        await self._check_statistics()
+
+    async def _check_statistics(self) -> None:
+        self._check_statistics_at = self._api.now() + CHECK_INTERVAL
+        try:
+            cleanup = await statistics_cleanup(self.name, self._api.statements, self._api.read)
+            if cleanup is not None:
+                reader = InboxRequest(await self._statements(), self._api.now).result_reader()
+                await self._api.on_table([], [cleanup], [], reader)
+        except RqfastError as error:
+            log.warning("table %s: statistics could not be checked, claims may be slow: %s", self.name, error)
 
     async def _statements(self) -> InboxStatements:
         if self._sql is None:
@@ -171,6 +184,11 @@ class InboxSource(MessageSource):
     def nack(self, message: Row, delay: float = 0.0, error: str | None = None, count: bool = True) -> Future[None]:
         """See `MessageSource.nack`. In an exclusive group, the row goes behind those that are due."""
         if self._inbox.exclusive:
+            if delay and not self._inbox.has("retry_at"):
+                # Parking would block the other rows of its group. So only this process keeps the delay.
+                self._refused.delay(message.id, delay)
+                self._timer.poll_in(delay)
+                delay = 0.0
             return self.defer(message, delay, count)
         return self._settlements.add(RowChange(message, PARK if delay else UNLOCK, delay, count))
 
@@ -186,7 +204,12 @@ class InboxSource(MessageSource):
         return self._settlements.add(RowChange(message, UNLOCK, count=count))
 
     def dead_letter(
-        self, message: Row, reason: str, error: str | None, with_statements: Sequence[Sequence[Any]] = ()
+        self,
+        message: Row,
+        reason: str,
+        error: str | None,
+        with_statements: Sequence[Sequence[Any]] = (),
+        cause: BaseException | None = None,
     ) -> Future[None]:
         """See `MessageSource.dead_letter`. Without `dead_letter=`, the row is deleted and logged."""
         if self._dead_letter is None:
@@ -201,7 +224,20 @@ class InboxSource(MessageSource):
         return self._settlements.add(RowChange(message, DEAD, dead_reason=texts, addition=addition))
 
     def unclaim(self, message: Row) -> Future[None]:
+        if message.was_interrupted:
+            return self.postpone(message, -1.0)
         return self._settlements.add(RowChange(message, UNCLAIM))
+
+    def may_be_interrupted(self, message: Row) -> bool:
+        return message.was_interrupted
+
+    async def interrupted(self, messages: Sequence[Row]) -> list[Row]:
+        return list(messages)
+
+    def postpone(self, message: Row, delay: float) -> Future[None]:
+        """See `MessageSource.postpone`. The row keeps a lease that ends then, so the next claim suspects it too."""
+        self._timer.poll_in(max(0.0, delay))
+        return self._settlements.add(RowChange(message, EXTEND, delay, False))
 
     def extend(self, messages: Sequence[Row], visibility: float) -> Future[list[Row]]:
         return asyncio.get_running_loop().create_task(self._settlements.extend(messages, visibility))
@@ -224,6 +260,7 @@ class InboxSource(MessageSource):
 
         One statement visits a limited number of groups. The next one continues where it stopped.
         """
+        await self._count_due()
         cut = self._cursor.search(await self._statements()).cut
         self._cursor.start_search()
         while not (found := await self._find(1)) and cut is not None:
@@ -231,6 +268,13 @@ class InboxSource(MessageSource):
             if not stopped or not self._cursor.skip_to(*stopped[0]) or self._settlements:
                 return False
         return bool(found)
+
+    async def _count_due(self) -> None:
+        sql = await self._statements()
+        if sql.among_due:
+            now = stored_time(self._inbox, "locked_until", self._api.now())
+            rows = (await self._api.read(["inbox_few"], [[sql.few_are_due, now]]))[0]
+            self._cursor.counted(bool(rows[0][0]))
 
     async def _find(self, limit: int) -> list[Any]:
         """Return the ids of the rows that a claim would take. This only reads."""
@@ -339,6 +383,10 @@ class InboxSource(MessageSource):
         sql = await self._statements()
         # A clone opens with its first call, and its clock is not set before.
         await self._api.opened()
+        if limit and self._api.now() >= self._check_statistics_at:
+            await self._check_statistics()
+        if limit and self._cursor.needs_count:
+            await self._count_due()
         request = InboxRequest(sql, self._api.now)
         if settlements:
             request.settle(settlements)

@@ -60,6 +60,7 @@ class LeaseRenewer:
     async def _renew_due(self) -> None:
         for consumer in self._consumers:
             consumer.log_stuck_handlers()
+            consumer.check_prefetched()
             due = consumer.due_for_extension()
             if due:
                 try:

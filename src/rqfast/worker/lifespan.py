@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any
 
 from ..errors import RqfastError
 from .worker import Worker
 
-__all__ = ["aiohttp_web", "serving"]
+__all__ = ["aiohttp_web", "serving", "starlette"]
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -57,6 +57,23 @@ async def _stop(worker: Worker, task: asyncio.Task[Any]) -> None:
     if not task.cancelled() and task.exception() is not None:
         # Raising here would hide the error that ended the block.
         log.error("worker %r failed: %s", worker.name, task.exception())
+
+
+def starlette(worker: Worker) -> Callable[[Any], AbstractAsyncContextManager[dict[str, Worker]]]:
+    """Return a lifespan for FastAPI or Starlette. It starts and stops the worker.
+
+    The worker is `request.state.worker`. `rqfast.adapters.starlette` also gives requests a queue.
+
+    Example:
+        >>> app = FastAPI(lifespan=starlette(worker))
+    """
+
+    @asynccontextmanager
+    async def lifespan(app: Any) -> AsyncIterator[dict[str, Worker]]:
+        async with serving(worker):
+            yield {"worker": worker}
+
+    return lifespan
 
 
 def aiohttp_web(worker: Worker) -> Callable[[Any], AsyncIterator[None]]:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
 
 from .. import validation
 from ..messages import Duration, PublishItem
+from ..old_forms import OldAck, loads_old_pickles
 from ..text import storable
 
 if TYPE_CHECKING:
@@ -73,7 +74,7 @@ class Outcome(Exception):
         return repr(self)
 
 
-class Ack(Outcome):
+class Ack(Outcome, OldAck):
     """The message is done.
 
     Args:
@@ -272,6 +273,7 @@ def as_outcome(value: object) -> Outcome:
 ACK = Ack()
 
 
+@loads_old_pickles
 @dataclass(slots=True)
 class Counts:
     """How many messages ended in which way. `worker.run()` returns it, and `worker.counts` has it during the run.

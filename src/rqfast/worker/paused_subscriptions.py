@@ -10,8 +10,8 @@ from typing import Any
 from ..errors import RqfastError
 from ..sql.paused_subscriptions import PAUSED, PAUSES_TABLE, PAUSES_TABLE_EXISTS, pause, resume
 from ..transport.aio import AsyncTransport
+from ..transport.user_sql import Database
 from .consumer import Consumer
-from .user_sql import Database
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 

@@ -4,26 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import signal
-import threading
+import os
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ..hooks import HookSet
 from ..transport.aio import AsyncTransport
+from ..transport.user_sql import Database
 from .consumer import Consumer
-from .handler import DaemonThreadPool
 from .heartbeat import Heartbeat
+from .highest_first import HighestFirstSource
 from .inbox_source import InboxSource
+from .job_routes import JobRoutes
 from .lease_renewal import LeaseRenewer
 from .outcomes import Counts
 from .paused_subscriptions import Pauses
-from .schedules import store_schedules
+from .schedules import store_schedules, watch_schedules
 from .sources import MessageSource, QueueSource
 from .subscription import Subscription
-from .user_sql import Database
+from .suspects import Quarantine
+from .threads import DaemonThreadPool, loop_processes
 
 if TYPE_CHECKING:
     from .worker import Worker
@@ -32,8 +33,6 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 
 # How long cancelled handlers can take to end, in seconds. After that, their messages are unclaimed without them.
 CANCEL_TIMEOUT = 0.5
-
-STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
 class WorkerRun:
@@ -49,16 +48,19 @@ class WorkerRun:
         self._worker = worker
         self.transport = transport
         self.loop: asyncio.AbstractEventLoop = asyncio.get_running_loop()
+        loop_processes[self.loop] = os.getpid()
         self.hooks: HookSet = HookSet(worker.hooks)
         self.consumers: list[Consumer] = []
         self.pauses: Pauses = Pauses(transport)
-        self._heartbeat = Heartbeat(transport, worker.worker_id, self._describe)
+        self._heartbeat = Heartbeat(transport, worker.worker_id, self._describe, self._overdue)
         self.ready: asyncio.Event = asyncio.Event()
         self._finished = Counts()
         self._stop = asyncio.Event()
         self._stop_now = asyncio.Event()
+        self._watching: asyncio.Task[None] | None = None
         self._error: BaseException | None = None
         self._threads = DaemonThreadPool(self.loop, f"rqfast-{worker.name}", self._count_discarded)
+        self._quarantine = Quarantine()
         self.lease_renewer: LeaseRenewer = LeaseRenewer(transport)
 
     @property
@@ -148,9 +150,12 @@ class WorkerRun:
         await store_schedules(self.transport, self._worker.name, self._worker.schedules)
         self.lease_renewer.start(self.consumers)
         await self.pauses.start(self.consumers)
+        routes = JobRoutes(self.transport, self._worker.schedules, self.consumers)
         for consumer in self.consumers:
+            consumer.routes = routes if consumer.subscription.address is None else None
             consumer.start()
-        self._heartbeat.start()
+        self._watching = self.loop.create_task(watch_schedules(self.transport, self._worker.schedules))
+        self._heartbeat.start(consumer.subscription for consumer in self.consumers)
         served = ", ".join(f"{one.name} ({one.subscription.description})" for one in self.consumers)
         log.info("worker %r serves %s on %s", self._worker.name, served, self.transport)
         self.ready.set()
@@ -169,12 +174,15 @@ class WorkerRun:
             "mean_seconds": seconds / calls if calls else None,
         }
 
+    def _overdue(self) -> list[str]:
+        return sorted(one.overdue_text for consumer in self.consumers for one in consumer.active if one.is_overdue)
+
     def _make_consumer(self, subscription: Subscription) -> Consumer:
         worker, visibility = self._worker, subscription.visibility or self._worker.visibility
         options = {"worker_id": worker.worker_id, "visibility": visibility, "dead_letter": subscription.dead_letter}
         source: MessageSource
         if subscription.address is None:
-            source = QueueSource(
+            source = (HighestFirstSource if subscription.highest_first else QueueSource)(
                 self.transport,
                 subscription.selection,
                 min_priority=subscription.min_priority,
@@ -190,6 +198,7 @@ class WorkerRun:
             visibility=visibility,
             hooks=self.hooks,
             threads=self._threads,
+            quarantine=self._quarantine,
             now=self.transport.worker_api.now,
             on_fatal=self._on_fatal,
         )
@@ -217,6 +226,8 @@ class WorkerRun:
     async def _shut_down(self) -> list[asyncio.Task[None]]:
         """Stop the consumers. Return the tasks of handlers that do not end."""
         deadline = time.monotonic() + self._worker.grace
+        if self._watching is not None:
+            self._watching.cancel()
         await self.pauses.stop()
         for consumer in self.consumers:
             consumer.stop_claiming()
@@ -238,32 +249,3 @@ class WorkerRun:
         """Wait until all handlers have ended, or until the deadline."""
         for consumer in self.consumers:
             await consumer.wait_ended(deadline - time.monotonic())
-
-
-@contextmanager
-def stop_on_signals(loop: asyncio.AbstractEventLoop, stop: Callable[[], None]) -> Iterator[None]:
-    """Call `stop` on the loop for each SIGTERM and SIGINT.  Restore the former handlers at the end.
-
-    Python allows signal handlers only in the main thread. In other threads, this does nothing.
-    """
-    if threading.current_thread() is not threading.main_thread():
-        yield
-        return
-    before = {number: signal.getsignal(number) for number in STOP_SIGNALS}
-
-    def handle(number: int, frame: Any) -> None:
-        loop.call_soon_threadsafe(stop)
-
-    for number in STOP_SIGNALS:
-        try:
-            loop.add_signal_handler(number, stop)
-        except NotImplementedError:  # Windows
-            signal.signal(number, handle)
-    try:
-        yield
-    finally:
-        for number, handler in before.items():
-            with suppress(NotImplementedError):
-                loop.remove_signal_handler(number)
-            if handler is not None:
-                signal.signal(number, handler)

@@ -64,6 +64,14 @@ class Settler:
 
     def _submit(self, delivery: Delivery, outcome: Outcome) -> Awaitable[object] | Exception:
         try:
+            if isinstance(outcome, Dead):
+                # A handler can also raise Dead itself when it has caught an exception.
+                caught = outcome.__cause__ if outcome.__suppress_context__ else outcome.__context__
+                cause = caught if delivery.error is None else delivery.error
+                if cause is not None:
+                    return self._source.dead_letter(
+                        delivery.message, outcome.reason, outcome.error, outcome.with_statements, cause
+                    )
             return outcome.settle(self._source, delivery.message)
         except Exception as error:
             # The handler's outcome has an invalid message or statement.
@@ -108,6 +116,8 @@ class Settler:
     def _settled(self, delivery: Delivery, outcome: Outcome) -> None:
         self._finish(delivery)
         self.counts.add(outcome)
+        if outcome.is_final:
+            self.failures.forget(delivery)
         self._events.emit("settled", delivery, outcome)
 
     def ack_run(self, acks: list[tuple[Delivery, Outcome]]) -> Coroutine[Any, Any, None]:
@@ -185,14 +195,14 @@ class Settler:
         tasks = []
         for delivery in deliveries:
             if delivery.state is not State.FINISHED:
-                was_active = delivery in self.active
+                was_active, is_unused = delivery in self.active, delivery.state is State.CLAIMED
                 self._finish(delivery)
-                tasks.append(self.start(self._unclaim(delivery, was_active)))
+                tasks.append(self.start(self._unclaim(delivery, was_active, is_unused)))
         return tasks
 
-    async def _unclaim(self, delivery: Delivery, was_active: bool) -> None:
+    async def _unclaim(self, delivery: Delivery, was_active: bool, is_unused: bool) -> None:
         try:
-            await self._source.unclaim(delivery.message)
+            await (self._source.unclaim_unused if is_unused else self._source.unclaim)(delivery.message)
             self.counts.given_back += was_active
         except LeaseLost:
             self.counts.lost += was_active

@@ -8,11 +8,13 @@ from collections.abc import Sequence
 from copy import copy
 from typing import Any, Protocol
 
-from .._core import ClaimFuture, Lease
+from .._core import ClaimFuture, Lease, has_expired
 from ..errors import RqfastError, SchemaError, StatementError
 from ..group_filter import GroupFilter
 from ..messages import Message, PublishItem, Step
+from ..text import describe_traceback
 from ..transport.aio import AsyncTransport
+from ..transport.worker_api import WorkerApi
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -40,6 +42,19 @@ class MessageSource(Protocol):
     """
 
     name: str
+    _api: WorkerApi
+
+    def now(self) -> float:
+        """Return the queue's time, in seconds since 1970."""
+        return self._api.now()
+
+    def time_of_day(self) -> float:
+        """Return the time that dates refer to. Unlike the queue's time, it follows corrections of the clock."""
+        return self._api.time_of_day()
+
+    def encode_step(self, name: str, result: Any) -> str:
+        """Return the result of a step as JSON."""
+        return self._api.encode_step(name, result)
 
     async def check(self) -> None:
         """Find problems at the start that would appear later.
@@ -61,6 +76,14 @@ class MessageSource(Protocol):
         Args:
             waits: wait for messages if there are none.
         """
+
+    async def urgent_prefixes(self) -> tuple[str, ...]:
+        """Return the prefixes of the groups whose messages must start soon after their claim, or go back."""
+        return ()
+
+    def has_expired(self, message: Any) -> bool:
+        """Return whether a claimed message has expired before any handler saw it. It must then be unclaimed."""
+        return False
 
     def decode(self, message: Any) -> Any:
         """Return the payload, decoded by the transport's decoder."""
@@ -87,12 +110,34 @@ class MessageSource(Protocol):
         """Make a message due in `delay` seconds. Its group does not wait."""
 
     def dead_letter(
-        self, message: Any, reason: str, error: str | None, with_statements: Sequence[Sequence[Any]] = ()
+        self,
+        message: Any,
+        reason: str,
+        error: str | None,
+        with_statements: Sequence[Sequence[Any]] = (),
+        cause: BaseException | None = None,
     ) -> Future[Any]:
-        """Move a message to the dead letters. Run statements in the same transaction."""
+        """Move a message to the dead letters. Run statements in the same transaction.
+
+        The dead letters of the queue also keep the traceback of `cause`.
+        """
 
     def unclaim(self, message: Any) -> Future[Any]:
         """Return a message to its place in the group. The attempt does not count."""
+
+    def unclaim_unused(self, message: Any) -> Future[Any]:
+        """Unclaim a message that no handler has seen."""
+        return self.unclaim(message)
+
+    def may_be_interrupted(self, message: Any) -> bool:
+        """Return whether `interrupted` must be asked about a claimed message."""
+
+    async def interrupted(self, messages: Sequence[Any]) -> list[Any]:
+        """Return the messages whose previous attempt ended without an outcome, as in a crash."""
+
+    def postpone(self, message: Any, delay: float) -> Future[Any]:
+        """Unclaim an interrupted message. Its group waits for `delay` seconds."""
+        return self.nack(message, delay, None, False)
 
     def extend(self, messages: Sequence[Any], visibility: float) -> Future[list[Any]]:
         """Extend leases to `visibility` seconds from now. Return the messages whose lease was lost."""
@@ -101,8 +146,10 @@ class MessageSource(Protocol):
         """Return the finished steps of a message by name."""
         raise RqfastError(NO_STEPS)
 
-    def save_step(self, message: Any, name: str, result: Any) -> Future[Any]:
-        """Save a finished step of a message."""
+    def save_step(
+        self, message: Any, name: str, result: Any, publish: Sequence[PublishItem], statements: Sequence[Any]
+    ) -> Future[Any]:
+        """Save a finished step of a message. Publish messages and run statements in the same transaction."""
         raise RqfastError(NO_STEPS)
 
     def sleep(self, message: Any, name: str, delay: float) -> Future[Any]:
@@ -161,6 +208,13 @@ class QueueSource(MessageSource):
             return self._transport.claim(worker_id, visibility, min_priority, wait=wait)
         return self._transport.claim_many(worker_id, visibility, limit, min_priority, wait=wait)
 
+    async def urgent_prefixes(self) -> tuple[str, ...]:
+        (rows,) = await self._api.read(["urgent_prefixes"], [[self._api.statements.operate["urgent_prefixes"]]])
+        return tuple(row[0] for row in rows)
+
+    def has_expired(self, message: Lease[Any]) -> bool:
+        return has_expired(message)
+
     def decode(self, message: Lease[Any]) -> Any:
         return message.event
 
@@ -184,7 +238,12 @@ class QueueSource(MessageSource):
         return self._transport.defer(message, delay, count=count)
 
     def dead_letter(
-        self, message: Lease[Any], reason: str, error: str | None, with_statements: Sequence[Sequence[Any]] = ()
+        self,
+        message: Lease[Any],
+        reason: str,
+        error: str | None,
+        with_statements: Sequence[Sequence[Any]] = (),
+        cause: BaseException | None = None,
     ) -> Future[Any]:
         group = self._dead_letter
         if isinstance(group, str):
@@ -197,18 +256,32 @@ class QueueSource(MessageSource):
                     "cannot publish message %d of %r to group %r, moving it to the dead letters of the queue: %s",
                     message.seq, message.group_id, group, refused,
                 )  # fmt: skip
+        if cause is not None and (traceback := describe_traceback(cause)):
+            save = [self._api.statements.operate["traceback_save"], message.seq, traceback]
+            with_statements = [*with_statements, save]
         return self._api.dead_letter(message, reason, error, with_statements)
 
     def _dead_letter_message(self, group: str, message: Lease[Any], reason: str, error: str | None) -> Message:
         headers = {**message.headers, "dead_reason": reason[:MAX_REASON], "dead_group": message.group_id}
         if error is not None:
             headers["dead_error"] = error
-        # Without an encoder, bytes are stored as they are. A user's encoder needs the decoded event.
-        event = message.event if self._transport._options.encode else message.raw.encode()
-        return Message(group, event, headers=headers, key=message.key)
+        # Bytes are stored as they are, so not even the digits of a number change.
+        return Message(group, message.raw.encode(), headers=headers, key=message.key)
 
     def unclaim(self, message: Lease[Any]) -> Future[Any]:
-        return self._api.unclaim(message)
+        # A handler has seen it and may have finished steps, so it must not expire any more.
+        return self._api.nack(message, 0.0, None, count=False)
+
+    def unclaim_unused(self, message: Lease[Any]) -> Future[Any]:
+        return self._api.unclaim_unused(message)
+
+    def may_be_interrupted(self, message: Lease[Any]) -> bool:
+        return message.attempts > 1
+
+    async def interrupted(self, messages: Sequence[Lease[Any]]) -> list[Lease[Any]]:
+        sql = self._api.statements.operate["interrupted"]
+        found = await self._api.read(["interrupted"] * len(messages), [[sql, one.seq] for one in messages])
+        return [message for message, rows in zip(messages, found, strict=True) if rows]
 
     def extend(self, messages: Sequence[Lease[Any]], visibility: float) -> Future[list[Any]]:
         return self._transport.extend_many(messages, visibility)
@@ -216,9 +289,14 @@ class QueueSource(MessageSource):
     def steps(self, message: Lease[Any]) -> Future[dict[str, Step]]:
         return self._transport.steps(message)
 
-    def save_step(self, message: Lease[Any], name: str, result: Any) -> Future[Any]:
+    def save_step(
+        self, message: Lease[Any], name: str, result: Any, publish: Sequence[PublishItem], statements: Sequence[Any]
+    ) -> Future[Any]:
         # The handler may have extended the lease for longer.
-        return self._transport.save_step(message, name, result, max(self._visibility, message.remaining()))
+        visibility = max(self._visibility, message.remaining())
+        if publish or statements:
+            return self._api.commit_step(message, name, result, visibility, publish, statements)
+        return self._transport.save_step(message, name, result, visibility)
 
     def sleep(self, message: Lease[Any], name: str, delay: float) -> Future[Any]:
         return self._api.sleep(message, name, delay)

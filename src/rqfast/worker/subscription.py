@@ -14,15 +14,19 @@ from ..errors import ConfigError
 from ..group_filter import GroupFilter
 from ..inbox.table import Address, Inbox, as_address, check_dead_letter
 from ..messages import Duration
+from ..old_forms import OldSubscription
 from .backoff import Backoff, as_backoff
 from .context import Context
 from .outcomes import HandlerResult, Outcome
 from .payloads import Decoder, decoder_of
 
+# Each prefetched message has a task and a claim of its own.
+MAX_PREFETCH = 10_000
+
 POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 
 
-class Subscription:
+class Subscription(OldSubscription):
     """A source of messages and their handler. `@worker.subscriber` creates one.
 
     Creating a subscription does not connect to anything. Options that cannot work are refused at once.
@@ -42,10 +46,15 @@ class Subscription:
             gets one message, not a list.
         run: how many consecutive messages of one group are claimed at most. The handler gets them one after the other,
             and they are acknowledged together. This is for busy groups. By default, each message is claimed alone.
+        prefetch: how many more messages, of other groups, are claimed while the handlers run. Handlers then do not wait
+            for commits. This is for quick handlers. By default, a message is only claimed for a free handler.
         max_attempts: after how many deliveries a failing message goes to `dead_letter`.
         dead_letter: where such messages go. True means the dead letters of the queue, a str another group, and an
             `Inbox` a table with the same columns.
         backoff: how long the group waits after a failure: seconds, an `Exponential`, or a function of the attempt.
+            Without it and without `max_attempts`, the delay grows after ten failures in a row, up to 30 seconds.
+        timeout: how long one call of the handler can take, in seconds. An async handler is then cancelled and fails
+            with TimeoutError. A plain function cannot be cancelled, so it is reported, and its group waits.
         on_error: `on_error(error, context)` returns the outcome of a failure, or None for the default one.
         on_undecodable: the outcome of a payload that cannot be decoded. By default it becomes a dead letter. Without
             `max_attempts` it is retried after `visibility`.
@@ -56,6 +65,9 @@ class Subscription:
     Raises:
         ConfigError: the options cannot work.
     """
+
+    # Adapters set this, so that groups with a higher priority go first.
+    highest_first: bool = False
 
     def __init__(
         self,
@@ -70,9 +82,11 @@ class Subscription:
         visibility: Duration | None = None,
         batch: int | None = None,
         run: int | None = None,
+        prefetch: int | None = None,
         max_attempts: int | None = None,
         dead_letter: Any = None,
         backoff: Backoff | None = None,
+        timeout: Duration | None = None,
         on_error: Callable[[BaseException, Any], Any] | None = None,
         on_undecodable: Outcome | None = None,
         decode: Callable[[str], Any] | None = None,
@@ -82,6 +96,7 @@ class Subscription:
         self.handler: Callable[..., Any] = handler
         self.name: str = validation.option_name(name_of(handler) if name is None else name, "name")
         self.signature: Signature = signature_of(handler, self.name)
+        self.source: Any = source
         self.address: Address | None = self._address(source)
         self.selection: GroupFilter = self._group_filter(group, groups, prefix)
         self.min_priority: int = self._checked_priority(min_priority)
@@ -91,10 +106,12 @@ class Subscription:
         )
         self.batch: int | None = _optional_count(batch, "batch")
         self.run: int | None = _optional_count(run, "run")
+        self.prefetch: int = _checked_prefetch(prefetch)
         self.max_attempts: int | None = _optional_count(max_attempts, "max_attempts")
         self.dead_letter: Any = None if dead_letter is False else dead_letter
         self.backoff = backoff
         self.retry_delay: Callable[[int], float] = as_backoff(backoff)
+        self.timeout: float | None = None if timeout is None else validation.option_seconds(timeout, "timeout")
         self.on_error = on_error
         self.on_undecodable = on_undecodable
         self.transactional = transactional
@@ -145,6 +162,11 @@ class Subscription:
             )
         if self.run is not None:
             self._check_run()
+        if self.prefetch and self.max_attempts == 1:
+            raise ConfigError(
+                f"{self.name}: prefetch= needs max_attempts= of 2 or more, because a crash counts as an attempt of "
+                "each claimed message"
+            )
 
     def _check_run(self) -> None:
         if self.address is not None:
@@ -206,6 +228,11 @@ class Subscription:
         validation.option_callable(decode, "decode")
         decoder = decode
         if decoder is None:
+            if _is_context(self.signature.payload):
+                raise ConfigError(
+                    f"{self.name}: the Context must be the second parameter, because the first gets the payload; "
+                    "write (_, ctx: Context) if you do not need the payload"
+                )
             try:
                 decoder = decoder_of(self.signature.payload)
             except ConfigError as error:
@@ -225,6 +252,12 @@ class Subscription:
 
 def _optional_count(value: Any, name: str) -> int | None:
     return None if value is None else validation.option_count(value, name)
+
+
+def _checked_prefetch(value: Any) -> int:
+    if value is not None and (type(value) is not int or not 0 <= value <= MAX_PREFETCH):
+        raise ConfigError(f"prefetch must be a whole number between 0 and {MAX_PREFETCH}, got {value!r}")
+    return value or 0
 
 
 def name_of(handler: Any) -> str:

@@ -9,7 +9,7 @@ import logging
 import os
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from datetime import timedelta
+from datetime import timedelta, tzinfo
 from typing import Any, TypeVar
 
 from .. import validation
@@ -17,6 +17,7 @@ from ..database_url import parse_database_url
 from ..errors import ConfigError, InvalidMessage, RqfastError
 from ..hooks import Event, Hooks, call_hooks, validate_hooks
 from ..messages import Duration, Header
+from ..old_forms import OldWorker, is_real
 from ..options import TransportOptions, default_worker_id
 from ..redaction import redact_options, redact_url
 from ..schedules import Rule
@@ -25,12 +26,13 @@ from ..transport.aio import AsyncTransport, PendingConnection
 from ..transport.connect import connect_async
 from ..transport.rqlite import RQLITE_OPTIONS
 from ..transport.sqlite import SQLITE_OPTIONS
-from .context import run_on_loop
 from .failures import is_task_cancelled
 from .outcomes import Counts, HandlerResult
-from .run import WorkerRun, stop_on_signals
+from .run import WorkerRun
 from .schedules import Schedule, with_payload
+from .signals import stop_on_signals
 from .subscription import Subscription, name_of
+from .threads import run_on_loop
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -56,7 +58,7 @@ CANCEL_TIMEOUT = 0.3
 LOG_AFTER = 2.0
 
 
-class Worker:
+class Worker(OldWorker):
     """Claims messages, passes them to handlers, and settles them.
 
     A worker connects when `run` or `serve` is called, not before.
@@ -99,7 +101,8 @@ class Worker:
     ) -> None:
         url_or_transport, options = redact_url(url_or_transport), redact_options(options)
         self._url_or_transport = url_or_transport
-        if url_or_transport is not None and not isinstance(url_or_transport, str | os.PathLike | AsyncTransport):
+        is_open = is_real(url_or_transport, AsyncTransport) and hasattr(url_or_transport, "_options")
+        if not is_open and not isinstance(url_or_transport, str | os.PathLike | None):
             raise ConfigError(
                 f"a worker needs a URL, a path or an async transport, got {type(url_or_transport).__name__}; for a "
                 "sync transport, pass its URL"
@@ -115,7 +118,7 @@ class Worker:
                 "a worker cannot use lost='warn' or ack_soon=True, because it must know which outcomes were refused"
             )
         if claim_ahead not in (None, 1):
-            raise ConfigError("a worker cannot use claim_ahead=; pass concurrency=, or run= for busy groups")
+            raise ConfigError("a worker cannot use claim_ahead=; subscribe with prefetch=, or run= for busy groups")
         reject_unknown_options("a worker", options, WORKER_OPTIONS)
         self.name: str = validation.option_name(name, "name")
         self.version = version
@@ -131,6 +134,8 @@ class Worker:
         self._run: WorkerRun | None = None
         self._starting = False
         self._stop_requested = False
+        # The tasks that have called `stop` in this iteration of their loop, while the worker did not run.
+        self._early_stops: list[asyncio.Task[Any] | None] = []
         self._connected = False
         self._connecting: asyncio.Task[AsyncTransport[Any]] | None = None
         self._lock = threading.Lock()
@@ -160,7 +165,7 @@ class Worker:
         self,
         when: str | timedelta,
         *,
-        tz: str | None = None,
+        tz: str | tzinfo | None = None,
         group: str | None = None,
         event: Any = None,
         catch_up: str = "last",
@@ -198,6 +203,10 @@ class Worker:
             called = name or name_of(handler)
             served = called if group is None else group
             self.add(Subscription(None, with_payload(handler), group=served, name=called, **options))
+            if options.get("min_priority"):
+                log.warning(
+                    "job %r does not claim its runs, because they have priority 0; remove min_priority=", called
+                )
             self.schedules.append(Schedule(called, rule, served, event))
             return handler
 
@@ -317,7 +326,8 @@ class Worker:
         self._require_subscriptions()
         with self._lock:
             self._require_stopped()
-            self._starting, self._stop_requested, self._connected = True, False, False
+            self._starting, self._connected = True, False
+            self._stop_requested = any(task is not asyncio.current_task() for task in self._early_stops)
         try:
             if isinstance(self._url_or_transport, AsyncTransport):
                 return await self._serve_on(self._url_or_transport)
@@ -336,7 +346,7 @@ class Worker:
 
     async def _connect(self, url: str | os.PathLike[str] | None) -> AsyncTransport[Any] | None:
         """Open a transport. Return None if the worker is stopped meanwhile."""
-        url, _ = parse_database_url(url)
+        url = parse_database_url(url).url
         connection = connect_async(url, hooks=self.hooks, **(self._options | self.queue_options))
         connecting: asyncio.Task[AsyncTransport[Any]] = asyncio.ensure_future(connection)
         slow_log = asyncio.ensure_future(_log_if_slow(self.name, connection))
@@ -401,12 +411,16 @@ class Worker:
         """Stop claiming, let handlers end within `grace`, and return the other messages to their groups.
 
         Any thread may call this, and it does not wait. A second call stops at once. It has no effect if the worker does
-        not run, not even on a task with `serve()` that was created but has not begun.
+        not run. But it does stop a task with `serve()` that was just created on the caller's loop.
         """
         with self._lock:
             run = self._run
             if run is None:
                 self._stop_requested = self._starting
+                if not self._starting and _is_loop_running():
+                    # A task that exists already begins before this callback. A later one begins after it.
+                    self._early_stops.append(asyncio.current_task())
+                    asyncio.get_running_loop().call_soon(self._early_stops.pop, 0)
                 if self._connecting is not None:
                     self._connecting.get_loop().call_soon_threadsafe(self._connecting.cancel)
                 return

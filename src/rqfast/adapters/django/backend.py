@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import threading
 import time
 import uuid
-from collections.abc import Callable, Hashable, Sequence
+import zlib
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from django.core import checks
 from django.db import connections
 from django.db.backends.signals import connection_created
 from django.tasks import Task, TaskResult, TaskResultStatus, task_backends
@@ -21,12 +25,15 @@ from django.tasks.signals import task_enqueued
 
 from ... import validation
 from ...database_url import URL_VARIABLE, parse_database_url, sqlite_path
+from ...errors import InvalidMessage
 from ...messages import FoundMessage
 from ...redaction import redact_options, redact_url
-from ...sql.task_results import RESULT, RESULTS_TABLE_EXISTS
+from ...sql.names import queue_of, table_names
+from ...sql.task_results import RESULT, RESULTS_TABLE_EXISTS, waiting_task
 from ...transport.connect import connect
 from ...transport.sync import Transport
-from ...worker.user_sql import Database
+from ...transport.user_sql import Database
+from .priorities import band_of, rank_of
 from .record import find_task, result_of, worker_ids
 
 # These options belong to the worker. The others are those of `connect`.
@@ -34,8 +41,10 @@ WORKER_OPTIONS = ("concurrency", "grace", "visibility")
 KEEP_RESULTS = 7 * 24 * 3600
 MAX_ATTEMPTS = 10
 
-_open: dict[Hashable, Transport[Any]] = {}
-_lock = threading.Lock()
+# Each open queue with its options. These may not hash, as a list of hooks.
+_open: list[tuple[dict[str, Any], Transport[Any]]] = []
+# Per process, because a thread of the parent may have held its lock at a fork.
+_locks: dict[int, threading.Lock] = {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,16 +97,61 @@ class RqfastBackend(BaseTaskBackend):
         self.keep_results = validation.option_seconds(options.pop("keep_results", KEEP_RESULTS), "keep_results")
         self.max_attempts = options.pop("max_attempts", MAX_ATTEMPTS)
         self.worker_options: dict[str, Any] = {name: options.pop(name) for name in WORKER_OPTIONS if name in options}
-        self.connect_options: dict[str, Any] = options
+        self._given: dict[str, Any] = options
+
+    @cached_property
+    def connect_options(self) -> dict[str, Any]:
+        """The options of `connect`. An alias that would share the queue of another one gets its own."""
+        if self._first_in_queue() is self:
+            return self._given
+        name = "_".join(filter(None, (self._given.get("queue"), self.alias)))
+        if not re.fullmatch("[a-z][a-z0-9_]{0,23}", name):
+            name = f"tasks_{zlib.crc32(name.encode()):08x}"
+        return {**self._given, "queue": name, "prefix": None}
+
+    def _first_in_queue(self) -> RqfastBackend:
+        """Of the backends whose settings name the same queue, return "default", else the first."""
+        for alias in sorted(task_backends.settings, key=lambda alias: alias != "default"):
+            if alias == self.alias:
+                break
+            other = task_backends[alias]
+            if isinstance(other, RqfastBackend) and other._place() == self._place():
+                return other
+        return self
+
+    def _place(self) -> tuple[object, ...]:
+        return self._file() or self._url(), self._given.get("queue"), self._given.get("prefix")
+
+    def _url(self) -> Any:
+        return self._given["url"] or os.environ.get(URL_VARIABLE)
+
+    def _file(self) -> Path | None:
+        url = self._url()
+        # Commands such as `migrate` also run where the queue has no URL.
+        return None if not url or parse_database_url(url).is_rqlite else Path(sqlite_path(url)).resolve()
 
     @property
     def transport(self) -> Transport[Any]:
         """The open queue. Django makes a backend for each thread, and all of them share it."""
-        key = frozenset(self.connect_options.items())
-        with _lock:
-            if key not in _open:
-                _open[key] = connect(**self.connect_options)
-            return _open[key]
+        wanted = self.connect_options
+        with _locks.setdefault(os.getpid(), threading.Lock()):
+            if all(options != wanted for options, _ in _open):
+                _open.append((wanted, connect(**wanted)))
+            return next(queue for options, queue in _open if options == wanted)
+
+    def check(self, **_: Any) -> list[checks.CheckMessage]:
+        """Warn of settings with which transactions fail. `manage.py check` calls this."""
+        return [
+            checks.Warning(
+                f"The tasks of {self.alias!r} are in the file of the database {one.alias!r}. While a worker runs, "
+                "transactions that read and then write fail with 'database is locked'.",
+                hint=f'Add "transaction_mode": "IMMEDIATE" to the OPTIONS of DATABASES["{one.alias}"].',
+                id="rqfast.W001",
+            )
+            for one in connections.all()
+            if self.is_in(one)
+            and str(one.settings_dict["OPTIONS"].get("transaction_mode")).upper() not in ("IMMEDIATE", "EXCLUSIVE")
+        ]
 
     def enqueue(self, task: Task, args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult:
         """Publish a task. `Task.enqueue` calls this.
@@ -105,12 +159,14 @@ class RqfastBackend(BaseTaskBackend):
         If the queue is in Django's own SQLite database, the task is part of the open transaction.
 
         Raises:
-            InvalidTask, TypeError: the task or an argument is wrong. Nothing was published.
+            InvalidTask, TypeError, ValueError: the task or an argument is wrong. Nothing was published.
             Unavailable: the queue did not answer. Nothing was published.
         """
         self.validate_task(task)
         now = time.time()
         task_id = uuid.uuid4().hex
+        run_after = None if task.run_after is None else task.run_after.timestamp()
+        delay = 0.0 if run_after is None else max(0.0, run_after - now)
         record = {
             "id": task_id,
             "task": task.module_path,
@@ -119,6 +175,7 @@ class RqfastBackend(BaseTaskBackend):
             "queue_name": task.queue_name,
             "priority": task.priority,
             "enqueued_at": now,
+            "run_after": run_after,
         }
         result = result_of(record, task)
         group = getattr(task, "group", None)
@@ -126,25 +183,27 @@ class RqfastBackend(BaseTaskBackend):
             group = group(*args, **kwargs)
         self.transport.publish(
             f"{task.queue_name}/{task_id if group is None else group}",
-            {**record, "args": result.args, "kwargs": result.kwargs},
-            # 1 to 100 becomes 1 to 4. Workers have places for these groups (see worker.py).
-            max(0, -(-task.priority // 25)),
-            rank=-task.priority,
-            delay=0 if task.run_after is None else max(0.0, task.run_after.timestamp() - now),
+            _to_json({**record, "args": result.args, "kwargs": result.kwargs}),
+            band_of(task.priority),
+            rank=rank_of(task.priority, delay),
+            delay=delay,
             key=task_id,
             # Another connection would wait for the end of this transaction in vain.
-            connection=next((one.connection for one in _transactions() if self.is_in(one)), None),
+            connection=self._transaction(),
         )
         task_enqueued.send(type(self), task_result=result)
         return result
 
     def is_in(self, connection: Any) -> bool:
         """Return whether the queue is in the SQLite file of one of Django's connections."""
-        url = self.connect_options["url"] or os.environ.get(URL_VARIABLE)
-        # Commands such as `migrate` also run where the queue has no URL.
-        if connection.vendor != "sqlite" or not url or parse_database_url(url)[1]:
-            return False
-        return Path(connection.settings_dict["NAME"]).resolve() == Path(sqlite_path(url)).resolve()
+        return connection.vendor == "sqlite" and Path(connection.settings_dict["NAME"]).resolve() == self._file()
+
+    def _transaction(self) -> Any:
+        """Return the sqlite3 connection of this thread that has an open transaction in the queue's file, or None."""
+        for one in connections.all(initialized_only=True):
+            if one.connection is not None and not one.get_autocommit() and self.is_in(one):
+                return one.connection
+        return None
 
     def get_result(self, result_id: str) -> TaskResult:
         """Return the state of a task, and what it has returned. `Task.get_result` calls this.
@@ -153,7 +212,10 @@ class RqfastBackend(BaseTaskBackend):
             TaskResultDoesNotExist: no task has this id, or its result is no longer kept.
             ImportError: the task is not in this program.
         """
-        found = self.transport.find(result_id, limit=1)
+        try:
+            found = self.transport.find(result_id, limit=1)
+        except InvalidMessage:
+            raise TaskResultDoesNotExist(result_id) from None
         if found and found[0].state not in ("dead", "deleted", "done"):
             return self._result(_waiting(found[0]))
         # The result was committed when the task left the queue, so it must be read after that.
@@ -163,6 +225,13 @@ class RqfastBackend(BaseTaskBackend):
                 return self._result(json.loads(saved))
         if found and found[0].state == "dead":
             return self._result(_given_up(found[0]))
+        if (connection := self._transaction()) is not None:
+            queue = queue_of(self.connect_options.get("queue"), self.connect_options.get("prefix"))
+            messages = table_names(queue)["messages"]
+            for (event,) in connection.execute(waiting_task(messages), [result_id]).fetchall():
+                return self._result(json.loads(event))
+        if (first := self._first_in_queue()) is not self:
+            return first.get_result(result_id)  # An older version may have put it there.
         raise TaskResultDoesNotExist(result_id)
 
     def _result(self, record: dict[str, Any]) -> TaskResult:
@@ -180,9 +249,12 @@ def open_queue(connection: Any, **_: Any) -> None:
 connection_created.connect(open_queue)
 
 
-def _transactions() -> list[Any]:
-    """Return the connections of this thread on which Django has an open transaction."""
-    return [one for one in connections.all(initialized_only=True) if one.in_atomic_block]
+def _to_json(record: dict[str, Any]) -> bytes:
+    """Encode as Django documents it, with the module json. So a key that is a number becomes text."""
+    try:
+        return json.dumps(record, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+    except ValueError as error:
+        raise ValueError(f"the arguments of {record['task']} must be JSON, without NaN or infinity: {error}") from None
 
 
 def _waiting(message: FoundMessage[Any]) -> dict[str, Any]:

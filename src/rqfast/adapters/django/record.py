@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from django.conf import settings
-from django.tasks import Task, TaskResult, TaskResultStatus
+from django.tasks import Task, TaskResult, TaskResultStatus, task_backends
 from django.tasks.base import TaskError
 from django.utils import timezone
 from django.utils.module_loading import import_string
@@ -28,7 +28,16 @@ def find_task(record: dict[str, Any], backend: str) -> Task:
         raise ImportError(f"there is no task {path}; does this process run older or newer code?") from error
     if not isinstance(found, Task):
         raise ImportError(f"{path} is not a task; does it have the decorator @task?")
-    return found.using(backend=backend, queue_name=record["queue_name"], priority=record["priority"])
+    queues = task_backends[backend].queues
+    if queues and record["queue_name"] not in queues:
+        # Older versions put the tasks of several aliases into one queue.
+        backend = found.backend
+    return found.using(
+        backend=backend,
+        queue_name=record["queue_name"],
+        priority=record["priority"],
+        run_after=_time(record.get("run_after")),
+    )
 
 
 def result_of(record: dict[str, Any], task: Task) -> TaskResult:

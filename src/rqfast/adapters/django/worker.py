@@ -21,11 +21,13 @@ from django.utils.json import normalize_json
 from ...errors import ConfigError
 from ...sql.task_results import RESULTS_TABLE, save_result
 from ...text import describe_exception
+from ...transport.user_sql import Database
 from ...worker.context import Context
 from ...worker.outcomes import Ack, Dead, Outcome, Retry, RetryAfter
-from ...worker.user_sql import Database
+from ...worker.subscription import Subscription
 from ...worker.worker import Worker
 from .backend import RqfastBackend
+from .priorities import band_of
 from .record import find_task, result_of, worker_ids
 
 
@@ -56,10 +58,12 @@ class TaskRunner:
         options = {"create": True, **backend.connect_options, **backend.worker_options}
         self.worker = Worker(options.pop("url"), name="django", **options)
         self.worker.on_startup(_create_table)
-        for name, min_priority in (("tasks", 0), ("urgent tasks", 1)):
-            self.worker.subscriber(
-                name=name, min_priority=min_priority, max_attempts=backend.max_attempts, dead_letter=True
-            )(self.run)
+        for name, band in (("tasks", 0), ("urgent tasks", band_of(1))):
+            tasks = Subscription(
+                None, self.run, name=name, min_priority=band, max_attempts=backend.max_attempts, dead_letter=True
+            )
+            tasks.highest_first = True
+            self.worker.add(tasks)
 
     def run(self, event: dict[str, Any], ctx: Context) -> Outcome:
         """Run a task in this thread."""

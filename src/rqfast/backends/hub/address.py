@@ -6,6 +6,7 @@ import logging
 import os
 import socket
 import struct
+import sys
 from pathlib import Path
 
 from ...errors import ConfigError
@@ -74,6 +75,8 @@ def is_trusted(connection: socket.socket, path: str) -> bool:
     If others can write to one of the folders above the socket, they could have created the rest of the path. Then the
     owner of the folder proves nothing.
     """
+    if sys.platform == "win32":
+        raise NotImplementedError
     if peer_user(connection) in (os.geteuid(), 0):
         return True
     return not any(folder.stat().st_mode & 0o022 for folder in Path(path).resolve().parents)

@@ -11,12 +11,14 @@ import contextlib
 import logging
 import random
 import socket
+import sys
 from typing import Any
 
 from ..._core import Batch, Request, StatementTexts
 from ...call_future import cancel_tasks
 from ...sql import Statements
 from ...sql.migrations import SCHEMA_VERSION
+from ..other_queues import other_queues
 from .connection import Answer, HubConnection
 from .frames import MAX_REQUEST, PROTOCOL, FrameReader, frame
 
@@ -46,6 +48,7 @@ class HubClient:
         if self.path is None:
             return
         hello = {"protocol": PROTOCOL, "queue": self._queue, "database": database, "tables": SCHEMA_VERSION}
+        hello["wakes"] = True
         tried = asyncio.Event()
         self._connecting = asyncio.create_task(self._stay_connected(self.path, hello, tried), name="rqfast: hub")
         with contextlib.suppress(TimeoutError):
@@ -57,6 +60,12 @@ class HubClient:
             await cancel_tasks(self._connecting)
             # The loop closes the socket in its next iteration.
             await asyncio.sleep(0)
+
+    def close_soon(self) -> None:
+        """Close the connection without waiting. This works in any thread."""
+        if self._connecting is not None:
+            with contextlib.suppress(RuntimeError):  # The loop is closed.
+                self._connecting.get_loop().call_soon_threadsafe(self._connecting.cancel)
 
     def takes(self, batch: Batch) -> bool:
         """Return whether to send a batch through the hub. A large one gains nothing from it."""
@@ -81,6 +90,16 @@ class HubClient:
         """Set `wakes` when another process publishes. `takes_any` means messages of each group and priority."""
         if self._connection is not None:
             self._connection.wake_on_work(wakes, takes_any)
+
+    def report_commit(self, batch: Batch) -> None:
+        """Report the changes of a batch that the hub could not see, so that it wakes other processes."""
+        if self._connection is None:
+            return
+        queues = other_queues(batch)
+        if not batch.claims_only and not self.takes(batch):
+            queues.add(self._queue)
+        if queues:
+            self._connection.report_changes(list(queues))
 
     async def _stay_connected(self, path: str, hello: dict[str, Any], tried: asyncio.Event) -> None:
         loop = asyncio.get_running_loop()
@@ -126,6 +145,8 @@ def read_status(path: str, timeout: float = 1.0) -> dict[str, int]:
     Raises:
         OSError: the hub does not answer.
     """
+    if sys.platform == "win32":
+        raise NotImplementedError
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         connection.settimeout(timeout)
         connection.connect(path)

@@ -43,6 +43,7 @@ class HubConnection(asyncio.BufferedProtocol):
         self._last_message = 0.0
         self._watch: asyncio.TimerHandle | None = None
         self._direct_until = 0.0
+        self._takes_changes = False
         self._wakes: asyncio.Event | None = None
 
     @property
@@ -77,6 +78,12 @@ class HubConnection(asyncio.BufferedProtocol):
         if not self.closed.done():
             self._wakes = wakes
             self._write({"waits": takes_any})
+
+    def report_changes(self, queues: list[str | None]) -> None:
+        """Let the hub wake the claims that wait for these queues. An older hub would close the connection."""
+        # A hub that hangs must not fill the memory of its clients.
+        if self._takes_changes and not self.closed.done() and not self._transport.get_write_buffer_size():
+            self._write({"changed": queues})
 
     def leave(self, reason: str) -> None:
         """Close the connection. Let the database answer the open requests."""
@@ -143,6 +150,7 @@ class HubConnection(asyncio.BufferedProtocol):
             self._wakes.set()
             self._wakes = None
         elif "welcome" in message and not self.is_welcome.done():
+            self._takes_changes = "wakes" in message
             self.is_welcome.set_result(None)
         elif "refused" in message:
             self.leave(f"refused this process: {message['refused']}")

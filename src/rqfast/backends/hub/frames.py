@@ -2,14 +2,15 @@
 
 A client sends
 
-    {"protocol": .., "queue": .., "database": .., "tables": ..}    once, first
+    {"protocol": .., "queue": .., "database": .., "tables": ..}    once, first; "wakes" asks whether "changed" is known
     [lane, number, ..]                                             a request, see `encode_request`
     {"waits": any}                                                 its claims wait; `any`: they take each message
+    {"changed": [queue, ..]}                                       it has written to these queues past the hub
     {"status": true}                                               asks for counts, see `read_status`
 
 and the hub answers
 
-    {"welcome": true}               the client may send requests
+    {"welcome": true, "wakes": ..}  the client may send requests, and with "wakes" also "changed"
     {"refused": text}               it may not, and the hub closes the connection
     [lane, number, ..]              the reply, see `encode_reply`
     [lane, number]                  this request was not applied here and will not be: ask the database

@@ -56,16 +56,18 @@ class RqliteBackend(Backend):
         self._arguments = (options, nodes, discover, auth, ssl, timeout, open_timeout)
         self._options = options
         self._open_timeout = open_timeout
+        self._was_opened = False
         self.key: Hashable = ("rqlite", frozenset(nodes), options.queue)
         self.location: str = ",".join(nodes)
         self.timeout: float = timeout
         self.statements: Statements = Statements(options.queue)
         self._clock = QueueClock(options.clock)
+        self.clock: QueueClock = self._clock
         self.now: Callable[[], float] = self._clock.now
         self._client = RqliteClient(
             Cluster(nodes, discover), auth=auth, ssl=ssl, lane_table=self.statements.names["lane"]
         )
-        self._texts = StatementTexts(self.statements.queue, True, self.statements.operate)
+        self._texts = StatementTexts(self.statements.queue, True, self.statements.operate, self.statements.operations)
         self.hub: HubClient = HubClient(chosen_hub(options), options.queue, self.statements)
         self.lanes: Sequence[Lane] = [
             Lane(self._client, self.statements, self._texts, self._clock, self.hub, options.dedup_window)
@@ -95,12 +97,14 @@ class RqliteBackend(Backend):
         """The clone has its own connections."""
         clone = RqliteBackend(*self._arguments)
         clone._client.identity.id = self._client.identity.id
+        clone._was_opened = self._was_opened
         return clone
 
     async def open(self) -> None:
         if not self._client.is_open:
             self._client.open()
-        await self._setup(self._open_timeout).run([lane.name for lane in self.lanes])
+        await self._setup(self._open_timeout).run([lane.name for lane in self.lanes], is_open=self._was_opened)
+        self._was_opened = True
         for lane in self.lanes:
             lane.registered()
         await self.hub.open(self.database_id)

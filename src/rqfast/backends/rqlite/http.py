@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import io
 import ssl as ssl_module
 from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import closing
 from typing import Any, TypeVar
 
 import aiohttp
@@ -18,8 +18,10 @@ from ..base import Rows
 from .cluster import Cluster
 from .identity import NAME, Identity
 from .leader import LeaderFinder, lookup_pause
+from .post import Endpoint, Post, check_encoding, http_reply
 from .replies import HttpReply, ReplyKind, SendResult, classify_exception, classify_reply
 from .retry import BYTES_A_SECOND, FIRST_PAUSE, LONGEST_PAUSE
+from .timeouts import SharedTimeouts
 
 R = TypeVar("R")
 
@@ -29,6 +31,8 @@ READ_WEAK = "/db/query?level=weak"
 READ_LINEARIZABLE = "/db/query?level=linearizable"
 # All statements read the same state of the database.
 READ_SNAPSHOT = "/db/query?level=linearizable&transaction"
+# Goes through the Raft log, but needs only the permission to read.
+READ_STRONG = "/db/query?level=strong"
 
 REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=2.0)
 # For the check whether the leader's address is usable.
@@ -37,19 +41,8 @@ QUESTION_TIMEOUT = aiohttp.ClientTimeout(total=0.75, connect=0.5)
 SILENCE_TIMEOUT = 0.5
 FIRST_PATIENCE, LONGEST_PATIENCE = 1.0, 16.0
 NO_ANSWER = "no answer"
-STREAM_ABOVE = 1 << 20
-
-
-async def _read(reply: aiohttp.ClientResponse, node: str) -> HttpReply:
-    headers = reply.headers
-    encoding = headers.get("Content-Encoding", "identity")
-    if encoding != "identity":
-        # A small reply could unpack to gigabytes.
-        raise aiohttp.ClientPayloadError(
-            f"the reply is compressed ({encoding}), which rqlite never does; check your proxy"
-        )
-    # rqlite sends its version with every reply, even with errors.
-    return HttpReply(reply.status, headers.get("Location", ""), await reply.read(), node, "X-Rqlite-Version" in headers)
+STALLED = (NO_ANSWER, "timeout waiting for fsm")
+MAX_ENDPOINTS = 256
 
 
 def _parse(rows: list[list[Any] | None], names: list[str], path: str, reads: Callable[[list[Rows]], R]) -> R:
@@ -82,12 +75,20 @@ class RqliteClient:
         self._ssl = ssl
         self._lane_table = lane_table
         self._session: aiohttp.ClientSession | None = None
+        self._endpoints: dict[tuple[str, str], Endpoint] = {}
+        self._timeouts = SharedTimeouts()
         self.identity = Identity(self)
         self.leaders = LeaderFinder(self)
 
     @property
     def is_open(self) -> bool:
         return self._session is not None
+
+    @property
+    def session(self) -> aiohttp.ClientSession:
+        """The open session, for bodies that are too large for memory. It sends the credentials with each request."""
+        assert self._session is not None
+        return self._session
 
     def open(self) -> None:
         """Create the session. Nothing is sent."""
@@ -108,39 +109,78 @@ class RqliteClient:
 
     async def close(self) -> None:
         self.leaders.stop()
+        self._timeouts.close()
+        self._endpoints.clear()
         if self._session is not None:
             await self._session.close()
 
-    async def post(
-        self, node: str, path: str, body: bytes, timeout: aiohttp.ClientTimeout = REQUEST_TIMEOUT
-    ) -> HttpReply:
+    def _new_post(self, node: str, path: str, body: bytes, timeout: aiohttp.ClientTimeout = REQUEST_TIMEOUT) -> Post:
+        return Post(node, path if self.cluster.forwards else path + "&redirect", body, timeout)
+
+    def _endpoint(self, post: Post) -> Endpoint:
+        key = post.node, post.path
+        if key not in self._endpoints:
+            if len(self._endpoints) >= MAX_ENDPOINTS:
+                self._endpoints.clear()
+            self._endpoints[key] = Endpoint(self.session, *key)
+        return self._endpoints[key]
+
+    async def post(self, node: str, path: str, body: bytes) -> HttpReply:
         """Send one request to one node. Raises aiohttp's errors."""
-        assert self._session is not None
-        if not self.cluster.forwards:
-            path += "&redirect"
-        # aiohttp writes large bytes at once and warns about it. It writes files in pieces.
-        data = io.BytesIO(body) if len(body) > STREAM_ABOVE else body
-        async with self._session.post(node + path, data=data, allow_redirects=False, timeout=timeout) as reply:
-            return await _read(reply, node)
+        with closing(self._new_post(node, path, body)) as post:
+            return await post.reply(self._endpoint(post))
 
     async def get(self, node: str, path: str) -> HttpReply:
         """Send a GET request to one node. Raises aiohttp's errors."""
         assert self._session is not None
         async with self._session.get(node + path, allow_redirects=False) as reply:
-            return await _read(reply, node)
+            check_encoding(reply.headers)
+            return http_reply(node, reply.status, reply.headers, await reply.read())
 
-    async def attempt(self, node: str, path: str, body: bytes, names: list[str]) -> SendResult:
-        """Send one request to one node and return its outcome."""
-        result = await self._send(node, path, body, names, REQUEST_TIMEOUT)
-        result = await self.identity.check(node, result, names)
-        self._update_cluster(node, result)
+    def start_attempt(self, node: str, path: str, body: bytes, names: list[str]) -> asyncio.Task[SendResult]:
+        """Send one request to one node, in a task that returns its outcome."""
+        return self._in_task(self._new_post(node, path, body), names)
+
+    async def attempt(
+        self, node: str, path: str, body: bytes, names: list[str], quiet: float = SILENCE_TIMEOUT
+    ) -> SendResult | asyncio.Task[SendResult]:
+        """Send one request to one node and return its outcome. After `quiet` seconds, return a task for it."""
+        post = self._new_post(node, path, body)
+        task, timeout = None, asyncio.Timeout(None)
+        try:
+            async with timeout:
+                self._timeouts.add(timeout, quiet)
+                return await self._outcome(post, names)
+        except TimeoutError:
+            task = self._in_task(post, names)
+            return task
+        finally:
+            self._timeouts.discard(timeout)
+            if task is None:
+                post.close()
+
+    def _in_task(self, post: Post, names: list[str]) -> asyncio.Task[SendResult]:
+        task = asyncio.create_task(self._outcome(post, names), name="rqfast: request")
+        task.add_done_callback(lambda _: post.close())
+        return task
+
+    async def _outcome(self, post: Post, names: list[str]) -> SendResult:
+        result = await self.identity.check(post.node, await self._classified(post, names), names)
+        self._update_cluster(post.node, result)
         return result
 
-    async def _send(
-        self, node: str, path: str, body: bytes, names: list[str], timeout: aiohttp.ClientTimeout
-    ) -> SendResult:
+    async def _ping(self, node: str, path: str, timeout: aiohttp.ClientTimeout) -> SendResult:
         try:
-            reply = await self.post(node, path, body, timeout)
+            with closing(self._new_post(node, path, b'["SELECT 1"]', timeout)) as post:
+                async with asyncio.timeout(timeout.total):
+                    return await self._classified(post, [])
+        except TimeoutError as error:
+            return classify_exception(error, node)
+
+    async def _classified(self, post: Post, names: list[str]) -> SendResult:
+        node = post.node
+        try:
+            reply = await post.reply(self._endpoint(post))
             result = classify_reply(reply, names, self._lane_table)
             result.unreachable = result.kind is ReplyKind.UNKNOWN and not reply.by_rqlite
         except asyncio.CancelledError:
@@ -166,7 +206,7 @@ class RqliteClient:
 
     async def ask_leader(self, node: str) -> SendResult:
         """Send a node a query that only the leader answers."""
-        return await self._send(node, f"{READ_WEAK}&redirect", b'["SELECT 1"]', [], QUESTION_TIMEOUT)
+        return await self._ping(node, f"{READ_WEAK}&redirect", QUESTION_TIMEOUT)
 
     async def send_for_hub(self, node: str, path: str, body: bytes, names: list[str]) -> SendResult:
         """Send a numbered request. If no reply comes, also send it to a new leader, and return after some seconds."""
@@ -198,11 +238,13 @@ class RqliteClient:
         body = orjson.dumps(bound)
         loop = asyncio.get_running_loop()
         pause, text, quiet = FIRST_PAUSE, "none was found", SILENCE_TIMEOUT
+        stalled: str | None = None
         while True:
             node = await self.leaders.current()
             if node is not None:
                 left = max(0.05, deadline() - loop.time())
-                result = await self._send_with_timeout(min(patience, left), quiet, node, path, body, names)
+                send = self._send_with_log_entry if node == stalled else self._send_with_timeout
+                result = await send(min(patience, left), quiet, node, path, body, names)
                 if result.kind is ReplyKind.APPLIED:
                     try:
                         return _parse(result.rows, names, path, reads)
@@ -215,6 +257,7 @@ class RqliteClient:
                 if result.error is not None:
                     raise result.error
                 text = f"{node}: {result.text}"
+                stalled = node if path.startswith(READ_LINEARIZABLE) and result.text.endswith(STALLED) else None
                 if result.text == NO_ANSWER:
                     patience, quiet = min(patience * 2, LONGEST_PATIENCE), 0.0
             if loop.time() >= deadline():
@@ -223,16 +266,33 @@ class RqliteClient:
                 await asyncio.sleep(pause)
                 pause = min(pause * 2, LONGEST_PAUSE)
 
+    async def _send_with_log_entry(
+        self, patience: float, quiet: float, node: str, path: str, body: bytes, names: list[str]
+    ) -> SendResult:
+        """Repeat a linearizable read that got no answer, and add an entry to the Raft log meanwhile.
+
+        Such a read waits until the database has applied the last entry. The entry of a node that joins or leaves never
+        reaches the database, so an idle cluster would answer none of these reads until its next write.
+        """
+        entry = asyncio.create_task(self._ping(node, READ_STRONG, REQUEST_TIMEOUT))
+        try:
+            return await self._send_with_timeout(patience, quiet, node, path, body, names)
+        finally:
+            await cancel_tasks(entry)
+
     async def _send_with_timeout(
         self, patience: float, quiet: float, node: str, path: str, body: bytes, names: list[str]
     ) -> SendResult:
         """Send to one node, and after `quiet` seconds without a reply also to a new leader."""
         loop = asyncio.get_running_loop()
         since = loop.time()
-        copies = {asyncio.create_task(self.attempt(node, path, body, names)): node}
+        first = await self.attempt(node, path, body, names, min(quiet, patience))
+        if isinstance(first, SendResult):
+            return first
+        copies, quiet = {first: node}, 0.0
         was_repeated = False
         try:
-            async with asyncio.timeout(patience):
+            async with asyncio.timeout_at(since + patience):
                 while True:
                     done, _ = await asyncio.wait(copies, timeout=quiet, return_when=asyncio.FIRST_COMPLETED)
                     for copy in done:
@@ -245,7 +305,7 @@ class RqliteClient:
                     leader = await unless_answered(self.leaders.find(next(reversed(copies.values()))), copies)
                     quiet = lookup_pause(asked_at, since, loop.time())
                     if leader is not None and leader not in copies.values():
-                        copies[asyncio.create_task(self.attempt(leader, path, body, names))] = leader
+                        copies[self.start_attempt(leader, path, body, names)] = leader
                         was_repeated = True
         except TimeoutError:
             self.cluster.lost(node)

@@ -91,6 +91,7 @@ class Identity:
         statements = read_statements("opening.sql")[0]
         self._read, self._guard = statements["identity_read"], statements["identity_guard"]
         self._read_with_table = statements["identity_and_table"]
+        self._read_queue = statements["registry_has"]
 
     # -- requests of a client that knows the identity ---------------------------------------------------------
 
@@ -155,11 +156,15 @@ class Identity:
 
     # -- a new client -----------------------------------------------------------------------------------------
 
-    async def choose(self, deadline: Callable[[], float]) -> str | None:
+    async def choose(self, deadline: Callable[[], float], queue: str | None = None) -> str | None:
         """Find the database that most addresses of a new client belong to, and ignore the other addresses.
 
         Addresses that do not answer do not count. There is one exception. A cluster of a single node may be a node that
-        lost its disk, so it needs a majority of all addresses. Return the database's identity, None if unknown.
+        lost its disk, so it needs a majority of all addresses, unless no other database answers and it has the queue.
+        Return the database's identity, None if unknown.
+
+        Args:
+            queue: the name of the queue, "" for the default one. None means any queue.
 
         Raises:
             Unavailable: no database has a majority until `deadline`.
@@ -171,7 +176,8 @@ class Identity:
             answers = await self._ask_all(deadline() - loop.time())
             members = majority(answers, len(answers))
             if any(member.nodes == 1 for member in members):
-                members = majority(answers, len(self._cluster.seeds))
+                if len(group(answers)) > 1 or not await self._has_queue(members[0].address, queue):
+                    members = majority(answers, len(self._cluster.seeds))
             elif len(group(answers)) < 2:
                 break
             if members:
@@ -186,6 +192,13 @@ class Identity:
             await asyncio.sleep(DELAY)
         self._leave_out([answer for answer in answers if members and answer not in members], members)
         return next((member.identity for member in members if member.identity), None)
+
+    async def _has_queue(self, node: str, queue: str | None) -> bool:
+        try:
+            async with asyncio.timeout(FIRST_WAIT):
+                return await self._own_row(node, [self._read_queue, queue]) == [1]
+        except (aiohttp.ClientError, TimeoutError, OSError):
+            return False
 
     def _leave_out(self, strays: list[Answer], members: list[Answer]) -> None:
         known, self._strays = self._strays, frozenset(stray.address for stray in strays)

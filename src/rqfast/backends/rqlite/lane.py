@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import orjson
 
-from ..._core import Batch, Program, Reply, Request, StatementTexts, encode_program, merge
+from ..._core import Batch, Program, Reply, Request, StatementTexts, encode_program, merge, shortest_program
 from ...call_future import cancel_tasks
 from ...errors import DuplicateMessage, MalformedReply, OutcomeUnknown, RqfastError, StatementError, TransactionRefused
 from ...options import default_worker_id
@@ -110,7 +110,7 @@ class Lane:
         return lambda: 0.0 if self.progress.abandoned else deadline()
 
     def _next_program(self, batch: Batch) -> Program:
-        return merge(self.texts, [self._request(batch, self.texts)])
+        return shortest_program(self.texts, self._request(batch, self.texts), self.clock.now())
 
     def _request(self, batch: Batch, texts: StatementTexts) -> Request:
         return batch.request(texts, self.name, self._number + 1, self.window, self.holder)
@@ -134,8 +134,7 @@ class Lane:
                 node = await self._wait_for_leader()
                 if node is None:
                     return None
-                self._send_copy(program, node, copies)
-                step, result = await self._wait_for_reply(program, copies)
+                step, result = await self._send_and_wait(program, node, copies)
                 if step is Action.GIVE_UP:
                     return None
                 if step is Action.RAISE:
@@ -156,7 +155,8 @@ class Lane:
                     program = self._next_program(batch)
                 await self._back_off()
         finally:
-            await cancel_tasks(*copies)
+            if copies:
+                await cancel_tasks(*copies)
 
     async def _explain_refusal(self, batch: Batch, program: Program, error: RqfastError) -> RqfastError | None:
         """Return the error for a request that was rolled back, None to send it again. Raise any other error.
@@ -182,10 +182,10 @@ class Lane:
             return False, None
         try:
             if step is Action.DONE:
-                # The empty request has fewer statements than any other, so the number of rows identifies it.
-                if self._uses_up_number and len(result.rows) == len(self._empty_program().names):
+                # The number of rows identifies the empty request. If the program has as many, `replies` refuses them.
+                if self._uses_up_number and len(result.rows) == len(self._empty_program().names) != len(program.names):
                     return True, None
-                replies = program.replies(result.rows)
+                replies = program.replies(program.general_slots(result.rows, result.results))
                 if replies is not None:
                     return True, replies[0]
             # The request was applied. Never report otherwise, even if the read fails.
@@ -232,21 +232,36 @@ class Lane:
     async def _back_off(self) -> None:
         await asyncio.sleep(self.progress.next_pause())
 
-    def _send_copy(self, program: Program, node: str, copies: dict[asyncio.Task[SendResult], str]) -> None:
+    def _next_copy(self, program: Program) -> tuple[bytes, list[str]]:
+        """Return the body of the next copy and the names of its statements. The copy counts as sent."""
         if self._uses_up_number and self.progress.ambiguous:
             program = self._empty_program()
         body = encode_program(program.statements(self.clock.now()))
-        copy = asyncio.create_task(
-            self.client.attempt(node, EXECUTE, body, program.names), name=f"rqfast: request {self._number + 1}"
-        )
-        copies[copy] = node
         self.progress.sent(asyncio.get_running_loop().time(), len(body))
+        return body, program.names
+
+    def _send_copy(self, program: Program, node: str, copies: dict[asyncio.Task[SendResult], str]) -> None:
+        copies[self.client.start_attempt(node, EXECUTE, *self._next_copy(program))] = node
+
+    async def _send_and_wait(
+        self, program: Program, node: str, copies: dict[asyncio.Task[SendResult], str]
+    ) -> tuple[Action, SendResult]:
+        """Send a copy and wait for a reply. A single copy that is answered soon needs no task."""
+        if copies:
+            self._send_copy(program, node, copies)
+            return await self._wait_for_reply(program, copies, SILENCE_TIMEOUT)
+        sent = await self.client.attempt(node, EXECUTE, *self._next_copy(program))
+        if isinstance(sent, SendResult):
+            self.progress.open -= 1
+            return next_step(self.progress, sent), sent
+        copies[sent] = node
+        return await self._wait_for_reply(program, copies, 0.0)
 
     async def _wait_for_reply(
-        self, program: Program, copies: dict[asyncio.Task[SendResult], str]
+        self, program: Program, copies: dict[asyncio.Task[SendResult], str], quiet: float
     ) -> tuple[Action, SendResult]:
-        """Wait for a reply. If none comes for a while, also send to the current leader."""
-        loop, quiet = asyncio.get_running_loop(), SILENCE_TIMEOUT
+        """Wait for a reply. If none comes for `quiet` seconds, also send to the current leader."""
+        loop = asyncio.get_running_loop()
         since = loop.time()
         while True:
             done, _ = await asyncio.wait(copies, timeout=quiet, return_when=asyncio.FIRST_COMPLETED)

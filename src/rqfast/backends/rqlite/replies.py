@@ -71,7 +71,8 @@ GUARDS = ("guard", "dedup_guard")
 RETURNING = frozenset(
     {
         "claim_heads", "dedup_seqs", "lanes_claim_heads", "operate_outcome", "outcome", "outcome_high", "run_claim",
-        "table_outcome",
+        "table_outcome", "stored_ack", "stored_claim_any", "stored_claim_indexed", "stored_claim_list",
+        "stored_claim_prefix",
     }
 )  # fmt: skip
 
@@ -121,6 +122,8 @@ class SendResult:
     unreachable: bool = False
     error: RqfastError | None = None
     was_repeated: bool = False
+    # All that the server said about each statement.
+    results: list[Any] = field(default_factory=list)
 
 
 def classify_reply(reply: HttpReply, statements: list[str], lane_table: str) -> SendResult:
@@ -160,7 +163,7 @@ def _of_body(reply: HttpReply, statements: list[str], lane_table: str) -> SendRe
         errors = slot_errors(results)
         if errors:
             return _of_slots(errors, reply.node, statements, lane_table)
-        return SendResult(ReplyKind.APPLIED, rows=result_rows(results))
+        return SendResult(ReplyKind.APPLIED, rows=result_rows(results), results=results)
     except MalformedReply as garbled:
         return SendResult(ReplyKind.UNKNOWN, str(garbled))
 
@@ -168,16 +171,18 @@ def _of_body(reply: HttpReply, statements: list[str], lane_table: str) -> SendRe
 def _of_slots(errors: list[tuple[int, str]], node: str, statements: list[str], lane_table: str) -> SendResult:
     position, text = errors[0]
     refusal = text == f"NOT NULL constraint failed: {lane_table}.n"
-    if position == 0 and refusal:
-        return SendResult(ReplyKind.NUMBER_REFUSED, text)
     name = statements[position] if position < len(statements) else f"statement {position}"
+    if refusal and (position == 0 or name == "stored_publish"):
+        return SendResult(ReplyKind.NUMBER_REFUSED, text)
     if text.startswith(_NODE_LOCAL_ERRORS):
         return SendResult(ReplyKind.UNKNOWN, text)
     if refusal and name in GUARDS:
         return _fatal(DuplicateMessage() if name == "dedup_guard" else TransactionRefused())
     # A statement that fails rolls back the request. But if it has a RETURNING, servers before v9.4.2 commit the other
     # statements. Never treat this as a success.
-    became = "the call may have taken effect in part" if name in RETURNING else "nothing was applied"
+    became = (
+        "the call may have taken effect in part" if name in RETURNING and len(statements) > 1 else "nothing was applied"
+    )
     if any(known in text for known in _SCHEMA) and not is_users_statement(name):
         return _fatal(
             SchemaError(

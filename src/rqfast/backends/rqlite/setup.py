@@ -34,18 +34,20 @@ class QueueSetup:
     clock: QueueClock
     deadline: Callable[[], float]
 
-    async def run(self, lanes: Sequence[str]) -> None:
+    async def run(self, lanes: Sequence[str], *, is_open: bool = False) -> None:
         """Open the queue, register lanes.
+
+        Args:
+            is_open: the transport already works on the tables through another connection. This one must work as
+                well, even if a newer rqfast has upgraded them since. It may have leases to extend.
 
         Raises:
             Unavailable: no leader in time. ConfigError: bad credentials. SchemaError, StatementError: bad tables.
         """
         await self._identify()
-        await self._create_tables()
-        opening = self.statements.opening
-        names = orjson.dumps(migrations.expected(self.statements)).decode()
-        objects, columns = await self._read([opening["objects"], names], [opening["columns"]], reads=_first_cells)
-        migrations.check_complete(self.statements, self.options.queue, objects, columns)
+        if not is_open:
+            await self._create_tables()
+            await self._check_tables()
         await self._start_clock()
         queue = self.statements.queue
         await self._write(
@@ -66,21 +68,29 @@ class QueueSetup:
     async def _create_tables(self) -> None:
         while True:
             version = migrations.stored_version(await self._registry(), self.options.queue, self.options.create)
-            if version == migrations.SCHEMA_VERSION:
+            if not migrations.needs_upgrade(version):
                 break
             await self._give_identity()
+            [existing] = await self._read(migrations.existing_query(self.statements), reads=_first_cells)
+            upgrade = migrations.upgrade_statements(self.statements, self.options.queue, version, existing)
             try:
-                await self._write(*migrations.upgrade_statements(self.statements, self.options.queue, version))
-            except StatementError as error:
-                if not migrations.lost_race(error.text):
+                await self._write(*upgrade)
+            except (StatementError, SchemaError) as error:
+                if not migrations.lost_race(str(error)):
                     raise
         await self._give_identity()
+
+    async def _check_tables(self) -> None:
+        opening = self.statements.opening
+        names = orjson.dumps(migrations.expected(self.statements)).decode()
+        objects, columns = await self._read([opening["objects"], names], [opening["columns"]], reads=_first_cells)
+        migrations.check_complete(self.statements, self.options.queue, objects, columns)
 
     async def _identify(self) -> None:
         """Choose the database that most addresses belong to, and learn its identity if it has one."""
         identity, cluster = self.client.identity, self.client.cluster
         while identity.id is None:
-            expected = await identity.choose(self.deadline)
+            expected = await identity.choose(self.deadline, self.options.queue or "")
             found = await self._read_identity()
             if expected in (None, found):
                 identity.id = found
@@ -105,22 +115,26 @@ class QueueSetup:
             return None
         return str(found[0]) if found else None
 
-    async def _registry(self) -> list[tuple[str, int]]:
+    async def _registry(self) -> list[tuple[str, int, int]]:
         opening = self.statements.opening
-        registry: list[tuple[str, int]] = []
+        registry: list[tuple[str, int, int]] = []
         if await self._read([opening["registry_there"]], reads=_first_cell):
             registry = await self._read(
-                [opening["registry_read"]], reads=lambda rows: [(row[0], int(row[1])) for row in rows[0]]
+                [opening["registry_versions"]],
+                reads=lambda rows: [(row[0], int(row[1]), int(row[2])) for row in rows[0]],
             )
         if migrations.is_missing(registry, self.options.queue):
             [prefixes] = await self._read([opening["harel_there"]], reads=_first_cells)
-            migrations.check_harel(prefixes, self.options.queue)
+            used = [one for one in prefixes if await self._read([migrations.harel_in_use(one)], reads=_first_cell)]
+            migrations.check_harel(prefixes, used, self.options.queue, self.options.create)
         return registry
 
     async def _start_clock(self) -> None:
         if self.clock.source is not None:
             return
+        asked_at = time.time()
         reading, wall = await self._read_clock()
+        self.clock.saw_server(wall, asked_at)
         if not needs_jump(reading, wall):
             self.clock.saw(max(reading.t, wall))
             if needs_observation(reading, wall):

@@ -12,6 +12,7 @@ from ...errors import Unavailable
 from ...sql import Statements
 from ...sql.user_statements import for_sqlite
 from ..base import Backend, ClaimFilter, Query, WorkFound
+from ..clock import QueueClock
 from ..hub.client import HubClient
 from .database import SqliteDatabase
 from .user_connection import UserConnectionPublisher
@@ -91,6 +92,7 @@ class SqliteBackend(Backend):
         self.key: Hashable = database.key
         self.location: str = database.path
         self.statements: Statements = database.statements
+        self.clock: QueueClock = database.clock
         self.now: Callable[[], float] = database.clock.now
         self.hub: HubClient = HubClient(hub, database.queue, database.statements)
         self.lanes: Sequence[SqliteLane] = [SqliteLane(database, self._thread, self.hub)]
@@ -115,6 +117,8 @@ class SqliteBackend(Backend):
         return SqliteBackend(self._database, self.hub.path, thread)
 
     async def open(self) -> None:
+        # A transport can be created before a fork and opened after it.
+        self._pid = os.getpid()
         if not self._is_clone:
             await asyncio.get_running_loop().run_in_executor(self._thread, self._database.open)
         if self.hub.path is not None:

@@ -11,7 +11,9 @@ import os
 import sqlite3
 import time
 import uuid
+import weakref
 from collections.abc import Hashable
+from functools import partial
 from itertools import count
 from operator import call
 from typing import Any
@@ -44,14 +46,41 @@ from ..clock import (
     needs_jump,
     time_from_boot,
 )
-from .connection_class import CONNECTION
+from ..other_queues import other_queues
+from .connection import Connection
 from .errors import check_writable, is_busy, is_missing, translate_error
-from .reader import SqliteReader, parent_connections, read_snapshot
-from .write_lock import WriteLock
+from .files import warn_of_links
+from .reader import SqliteReader, read_snapshot
 
 log: logging.Logger = logging.getLogger("rqfast")
 
 SYNCHRONOUS = ("OFF", "NORMAL", "FULL", "EXTRA")
+
+
+def _prepare(synchronous: str, busy_timeout: float, db: sqlite3.Connection) -> None:
+    """Set up a connection for writes."""
+    # Switching to WAL needs an exclusive lock, and SQLite does not wait for it.
+    give_up = time.monotonic() + busy_timeout
+    while True:
+        try:
+            db.execute("PRAGMA journal_mode=WAL").fetchall()
+            break
+        except sqlite3.Error as error:
+            if not is_busy(error) or time.monotonic() > give_up:
+                raise
+            time.sleep(0.01)
+    db.execute(f"PRAGMA synchronous={synchronous}")
+    if synchronous == "NORMAL":
+        # SQLite waits for the disk only when it copies the write-ahead log into the file. By default, it does so
+        # after 1,000 pages, which is after about 150 claims.
+        db.execute("PRAGMA wal_autocheckpoint=4000")
+    # Keep temporary data in memory, so that a killed process leaves no files behind.
+    db.execute("PRAGMA temp_store=MEMORY")
+
+
+def _drop(connections: list[Connection]) -> None:
+    for connection in connections:
+        connection.drop()
 
 
 class SqliteDatabase:
@@ -67,17 +96,19 @@ class SqliteDatabase:
         self.clock: QueueClock = QueueClock(options.clock)
         self.statements: Statements = Statements(options.queue)
         self._create = options.create
-        self._synchronous = synchronous
         self._busy_timeout = busy_timeout
         self._window = options.dedup_window
         self._decode = options.decoder
         self._worker_id = ""
-        self._texts = StatementTexts(self.statements.queue, False, self.statements.operate)
-        self._db: sqlite3.Connection | None = None
-        self._write_lock: WriteLock | None = None
+        self._texts = StatementTexts(self.statements.queue, False, self.statements.operate, self.statements.operations)
+        self._writer = Connection(path, busy_timeout, partial(_prepare, synchronous, busy_timeout))
         # A database in memory has one connection.
         self._reader = None if path == ":memory:" else SqliteReader(path, busy_timeout)
+        self._files = [] if self._reader is None else [self._reader.connection, self._writer]
+        self._finalizer = weakref.finalize(self, _drop, self._files)
+        self._finalizer.atexit = False
         self.closed: bool = False
+        # The process that has opened the queue.
         self._pid = 0
         self._statement_index = -1
         self._phase = "begin"
@@ -95,18 +126,21 @@ class SqliteDatabase:
         """Connect, create or check the tables, start the clock, open a lane."""
         if not self._create and self.path != ":memory:" and is_missing(self.path):
             raise QueueMissing(f"there is no file {self.path}")
-        self._pid = os.getpid()
+        check_writable(self.path)
         self._worker_id = default_worker_id()
+        is_first = self._writer.may_create = not self._lane
         try:
-            self._db = self._connect()
-            self._write_lock = WriteLock(self.path)
+            self.closed, self._pid = False, os.getpid()
             self._open_queue()
-        except sqlite3.Error as error:
-            self._disconnect()
-            raise self.as_error(error, "open") from error
-        except BaseException:
-            self._disconnect()
+        except BaseException as error:
+            self._pid = 0
+            if is_first:
+                self._writer.close()
+            if isinstance(error, sqlite3.Error):
+                raise self.as_error(error, "open") from error
             raise
+        if is_first:
+            warn_of_links(self.path)
 
     def refuse_nested(self) -> None:
         """Raise RqfastError if this thread is inside a read, which needs its connection."""
@@ -116,68 +150,29 @@ class SqliteDatabase:
     def close(self) -> None:
         """Close the connection for good."""
         self.closed = True
-        self._disconnect()
-
-    def _disconnect(self) -> None:
-        """Close the connection. A forked child only forgets it."""
-        db, self._db = self._db, None
-        # Free it here. Once the queue is closed, freeing it must run no Python code.
-        lock, self._write_lock = self._write_lock, None
-        if lock is not None:
-            lock.close()
         if self._reader is not None:
             self._reader.close()
-        if db is None:
-            return
-        if self._pid != os.getpid():
-            parent_connections.append(db)
-        else:
-            db.close()
+        self._writer.close()
+        # Once the queue is closed, freeing it must run no Python code.
+        self._finalizer.detach()
 
-    def _connect(self) -> sqlite3.Connection:
-        check_writable(self.path)
-        db = sqlite3.connect(
-            self.path,
-            timeout=self._busy_timeout,
-            isolation_level=None,
-            check_same_thread=False,
-            cached_statements=256,
-            factory=CONNECTION,
-        )
-        # Switching to WAL needs an exclusive lock, and SQLite does not wait for it.
-        give_up = time.monotonic() + self._busy_timeout
-        while True:
-            try:
-                db.execute("PRAGMA journal_mode=WAL").fetchall()
-                break
-            except sqlite3.Error as error:
-                if not is_busy(error) or time.monotonic() > give_up:
-                    db.close()
-                    raise
-                time.sleep(0.01)
-        db.execute(f"PRAGMA synchronous={self._synchronous}")
-        if self._synchronous == "NORMAL":
-            # SQLite waits for the disk only when it copies the write-ahead log into the file. By default, it does so
-            # after 1,000 pages, which is after about 150 claims.
-            db.execute("PRAGMA wal_autocheckpoint=4000")
-        # Keep temporary data in memory, so that a killed process leaves no files behind.
-        db.execute("PRAGMA temp_store=MEMORY")
-        # The first read creates the write-ahead log, which `WriteLock` needs.
-        db.execute("PRAGMA schema_version").fetchall()
-        return db
+    def drop(self) -> None:
+        """Close the files from a finalizer."""
+        _drop(self._files)
 
     def _open_queue(self) -> None:
         while True:
             version = migrations.stored_version(self._registry(), self.queue, self._create)
-            if version == migrations.SCHEMA_VERSION:
+            if not migrations.needs_upgrade(version):
                 break
+            existing = [row[0] for row in self.read(*migrations.existing_query(self.statements))]
             try:
                 self._transaction(
                     migrations.upgrade_statements(
-                        self.statements, self.queue, version, beside_old=self._has_old_workers(), in_file=True
+                        self.statements, self.queue, version, existing, beside_old=self._has_old_workers(), in_file=True
                     )
                 )
-            except sqlite3.IntegrityError as error:
+            except sqlite3.DatabaseError as error:
                 if not migrations.lost_race(str(error)):
                     raise
         opening = self.statements.opening
@@ -191,6 +186,17 @@ class SqliteDatabase:
         self._lane, self._request_number = self._new_lane(), 0
         self._forget_statistics()
 
+    def _create_other_queues(self, batch: Batch) -> None:
+        """Create the queues that a batch publishes into. No other transport could do that in memory."""
+        for queue in other_queues(batch):
+            version = migrations.stored_version(self._registry(), queue, True)
+            if migrations.needs_upgrade(version):
+                statements = Statements(queue)
+                existing = [row[0] for row in self.read(*migrations.existing_query(statements))]
+                self._transaction(
+                    migrations.upgrade_statements(statements, queue, version, existing, beside_old=False, in_file=True)
+                )
+
     def _has_old_workers(self) -> bool:
         """Return True if legacy workers may use the queue. Its tables are older than rqfast or belong to harel."""
         names = orjson.dumps([self.statements.names["messages"]]).decode()
@@ -203,14 +209,16 @@ class SqliteDatabase:
         tables = orjson.dumps(migrations.expected(self.statements)).decode()
         if self.read(opening["statistics_there"])[0][0] and self.read(opening["statistics_read"], tables)[0][0]:
             self._transaction([[opening["statistics_delete"], tables]])
-            self._connection().execute(opening["statistics_reload"])
+            self.read(opening["statistics_reload"])
 
     def _registry(self) -> list[list[Any]]:
         opening = self.statements.opening
         there = self.read(opening["registry_there"])[0][0]
-        registry = self.read(opening["registry_read"]) if there else []
+        registry = self.read(opening["registry_versions"]) if there else []
         if migrations.is_missing(registry, self.queue):
-            migrations.check_harel((row[0] for row in self.read(opening["harel_there"])), self.queue)
+            prefixes = [row[0] for row in self.read(opening["harel_there"])]
+            used = [one for one in prefixes if self.read(migrations.harel_in_use(one))[0][0]]
+            migrations.check_harel(prefixes, used, self.queue, self._create)
         return registry
 
     def _start_clock(self) -> None:
@@ -261,6 +269,8 @@ class SqliteDatabase:
         """
         self._connection()
         self._forget_hourly()
+        if self.path == ":memory:":
+            self._create_other_queues(batch)
         for attempt in (1, 2):
             program = batch.single(self._texts, f"{self._lane}s", next(self._singles), self._worker_id) or self.program(
                 batch, self._lane, self._request_number + 1
@@ -312,10 +322,8 @@ class SqliteDatabase:
 
     def recover(self, batch: Batch) -> Reply | None:
         """Return the reply to an interrupted batch, or None if it was not applied and can run again."""
-        db = self._connection()
         try:
-            if db.in_transaction:
-                db.execute("ROLLBACK")
+            self._connection().run(sqlite3.Connection.rollback)
         except sqlite3.Error as error:
             raise self.as_error(error, "rollback") from error
         if self._sent is None or self._sent[0] is not batch:
@@ -419,7 +427,7 @@ class SqliteDatabase:
         try:
             if self._reader is not None:
                 return self._reader.ask(statements)
-            return read_snapshot(self._connection(), statements)
+            return self._connection().run(lambda db: read_snapshot(db, statements))
         except sqlite3.Error as error:
             raise self.as_error(error, names[0]) from error
 
@@ -431,27 +439,27 @@ class SqliteDatabase:
             raise self.as_error(error, name) from error
 
     def read(self, text: str, *parameters: object) -> list[list[Any]]:
-        return [list(row) for row in self._connection().execute(text, parameters).fetchall()]
+        return self._connection().run(lambda db: list(map(list, db.execute(text, parameters))))
 
-    def _connection(self) -> sqlite3.Connection:
+    def _connection(self) -> Connection:
         if self.closed:
             raise Closed("this transport was closed")
         if self._pid != os.getpid():
-            # SQLite connections must not be used after a fork. The child opens its own.
-            self._disconnect()
-        if self._db is None:
+            # A child needs its own lane and worker id.
             self.open()
-        assert self._db is not None
-        return self._db
+        return self._writer
 
     def _transaction(self, program: list[list[Any]], rows: list[Any] | None = None) -> list[list[Any]]:
         """Run statements. Add the rows of each to `rows`, and None after the commit."""
-        if rows is None:
-            rows = []
-        db = self._connection()
-        lock = self._write_lock
-        assert lock is not None
+        # `run` has checked the connection for the transactions of batches.
+        connection = self._connection() if rows is None else self._writer
         self._statement_index, self._phase = -1, "begin"
+        return connection.run(partial(self._write, program, [] if rows is None else rows))
+
+    def _write(self, program: list[list[Any]], rows: list[Any], db: sqlite3.Connection) -> list[list[Any]]:
+        # This runs again if a signal handler forks.
+        rows.clear()
+        lock = self._writer.write_lock()
         try:
             lock.acquire(self._busy_timeout)
             db.execute("BEGIN IMMEDIATE")
@@ -461,8 +469,7 @@ class SqliteDatabase:
             # No signal can interrupt this C code. So after a Ctrl-C, the None shows that the commit took effect.
             rows.extend(map(call, (db.commit,)))
         except BaseException:
-            if db.in_transaction:
-                db.execute("ROLLBACK")
+            self._writer.roll_back()
             raise
         finally:
             lock.release()

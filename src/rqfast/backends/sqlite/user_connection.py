@@ -13,13 +13,18 @@ import uuid
 from typing import Any
 
 from ..._core import Batch, Batcher, Publish, Reply, ResultSlot
-from ...errors import InvalidMessage
+from ...errors import InvalidMessage, Unavailable
 from ..locks import NonReentrantLock
 from .connection_class import CURSOR
 from .database import SqliteDatabase
+from .errors import is_busy
 
 # An ORM session wraps a pool connection, which wraps the driver's.
 MAX_UNWRAP_DEPTH = 6
+LOCKED = (
+    "locked by another connection; nothing was applied. SQLite does not wait if your transaction has read before, "
+    'so begin it with BEGIN IMMEDIATE (in Django: "transaction_mode": "IMMEDIATE")'
+)
 
 
 class HoldOfThread(threading.local):
@@ -76,6 +81,9 @@ class UserConnectionPublisher:
             if db.in_transaction:
                 cursor.execute("ROLLBACK TO rqfast_publish")
                 cursor.execute("RELEASE rqfast_publish")
+            if isinstance(error, sqlite3.Error) and is_busy(error):
+                # The queue's busy_timeout does not apply here.
+                raise Unavailable(f"{self._database.path}: {LOCKED}") from error
             if isinstance(error, sqlite3.Error):
                 raise self._database.as_error(error, "publish") from error
             raise

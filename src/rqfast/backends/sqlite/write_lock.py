@@ -16,8 +16,9 @@ import sys
 import threading
 import weakref
 from queue import SimpleQueue
+from typing import TYPE_CHECKING
 
-if sys.platform != "win32":
+if TYPE_CHECKING or sys.platform != "win32":
     import fcntl
 
 log: logging.Logger = logging.getLogger("rqfast")
@@ -40,7 +41,7 @@ class WriteLock:
         self._path = path
         self._file: int | None = None
         self._wait: _Wait | None = None
-        self._waits: SimpleQueue[_Wait | None] | None = None
+        self._waits: SimpleQueue[_Wait | bool] | None = None
         # Windows has no lock with a queue. A database in memory has only one connection.
         if sys.platform == "win32" or self._path == ":memory:":
             return
@@ -53,6 +54,8 @@ class WriteLock:
 
     def acquire(self, timeout: float) -> None:
         """Wait for the lock. After `timeout` seconds, return without it."""
+        if sys.platform == "win32":
+            return
         if self._file is None:
             return
         try:
@@ -67,18 +70,23 @@ class WriteLock:
         """Release the lock, or stop waiting for it."""
         if self._wait is not None:
             self._wait.has_caller = False
-        if self._file is not None:
+        if sys.platform != "win32" and self._file is not None:
             fcntl.flock(self._file, fcntl.LOCK_UN)
 
     def close(self) -> None:
         """Close the log."""
         file, self._file = self._file, None
         waits, self._waits = self._waits, None
-        self._wait = None
+        wait, self._wait = self._wait, None
+        if file is None:
+            return
+        if waits is not None and wait is not None and not wait.is_over:
+            _closing.add(file)
+            waits.put(True)  # the thread closes it
+            return
         if waits is not None:
-            waits.put(None)  # the thread closes it
-        elif file is not None:
-            os.close(file)
+            waits.put(False)
+        os.close(file)
 
     __del__ = close
 
@@ -92,7 +100,7 @@ class WriteLock:
             # An earlier call gave up, but its thread still waits. The process with the lock may be stopped (SIGSTOP).
             return
         if self._waits is None:
-            waits: SimpleQueue[_Wait | None] = SimpleQueue()
+            waits: SimpleQueue[_Wait | bool] = SimpleQueue()
             try:
                 threading.Thread(target=_run, args=(file, waits), name="rqfast: lock", daemon=True).start()
             except RuntimeError:  # too many threads, or Python is exiting
@@ -103,22 +111,31 @@ class WriteLock:
         wait.over.acquire(timeout=min(timeout, threading.TIMEOUT_MAX))
 
 
-def _run(file: int, waits: SimpleQueue[_Wait | None]) -> None:
-    while (wait := waits.get()) is not None:
+def _run(file: int, waits: SimpleQueue[_Wait | bool]) -> None:
+    """Serve waits until a bool arrives. It says whether this thread must close the file."""
+    if sys.platform == "win32":
+        raise NotImplementedError
+    while isinstance(wait := waits.get(), _Wait):
         fcntl.flock(file, fcntl.LOCK_EX)
         if not wait.has_caller:
             fcntl.flock(file, fcntl.LOCK_UN)
         wait.is_over = True
         wait.over.release()
-    os.close(file)
+    if wait:
+        _closing.discard(file)
+        os.close(file)
 
 
 _open_locks: weakref.WeakSet[WriteLock] = weakref.WeakSet()
+# The files of closed locks whose threads may still be waiting.
+_closing: set[int] = set()
 
 
 def _after_fork() -> None:
     for lock in list(_open_locks):
         lock.after_fork()
+    while _closing:
+        os.close(_closing.pop())
 
 
 if hasattr(os, "register_at_fork"):

@@ -1,10 +1,22 @@
-// Updates the page while someone looks at it, and adds one key.
+// Updates the page while someone looks at it, selects rows, and adds one key.
 "use strict";
 
 const EVERY = 2000;
 
+// An update would clear the selection of rows or of text, or move its rows to the next page.
+const isSelecting = () => {
+  const text = getSelection();
+  const hasText = !text.isCollapsed && text.anchorNode.parentElement?.closest("pre");
+  return Boolean(hasText || document.querySelector("#live input:checked"));
+};
+
+document.addEventListener("change", (event) => {
+  if (event.target.id !== "all-rows") return;
+  for (const box of document.querySelectorAll("input.row")) box.checked = event.target.checked;
+});
+
 setInterval(() => {
-  if (!document.hidden && document.getElementById("live")) htmx.trigger("#live", "poll");
+  if (!document.hidden && !isSelecting() && document.getElementById("live")) htmx.trigger("#live", "poll");
 }, EVERY);
 
 document.addEventListener("keydown", (event) => {
@@ -23,6 +35,6 @@ document.addEventListener("htmx:error", () => showOffline(true));
 document.addEventListener("htmx:after:request", (event) => {
   // A proxy or a login answers with another page. Keep the last data.
   const isPage = event.detail.ctx.text.includes('id="live"');
-  if (!isPage) event.preventDefault();
+  if (!isPage || isSelecting()) event.preventDefault();
   showOffline(!isPage);
 });

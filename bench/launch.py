@@ -1,0 +1,93 @@
+"""Run one round of a program from `bench/programs` in a new process, and check its messages."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import rqfast
+
+from .measure import Cost, measured
+from .programs.job import PREFIX
+from .servers import Server
+from .sizes import Sizes
+from .workload import TEXT, Work, check_published, check_worked
+
+ROOT = Path(__file__).parents[1]
+CURRENT = Path(rqfast.__file__).parents[1]
+TIMEOUT = 120.0
+
+
+@dataclass(frozen=True)
+class Program:
+    """A function and its load.
+
+    Attributes:
+        function: its name begins with "publish" or "consume", which decides how a round is checked.
+        messages: how many it gets in a normal run on one node.
+        size: the length of the text in each event.
+        legacy: it uses the pure-Python transport, which needs the leader's address.
+    """
+
+    function: Callable[..., Any]
+    messages: int
+    options: dict[str, Any] = field(default_factory=dict)
+    groups: int = 1000
+    size: int = len(TEXT)
+    legacy: bool = False
+
+    def run(self, server: Server, sizes: Sizes, source: Path = CURRENT) -> Cost:
+        """Run it on a new default queue, with the rqfast in the folder `source`."""
+        work = Work(sizes.scaled(self.messages, server.nodes), self.groups)
+        server.drop(None)
+        job = [server.leader_url if self.legacy else server.url, *work, self.size]
+        arguments = [self.function.__module__, self.function.__name__, json.dumps(job), json.dumps(self.options)]
+        with _process(arguments, source) as process:
+            assert process.stdin and process.stdout
+            assert process.stdout.readline() == "ready\n", "the program did not start, see its stderr"
+            with measured(server, work.messages) as cost:
+                print(file=process.stdin, flush=True)
+                assert process.stdout.readline() == "finished\n", "the program failed or hung, see its stderr"
+            result = json.loads(process.communicate("\n")[0])
+        assert Path(result["package"]).parents[1] == source, f"the program imported {result['package']}"
+        cost.seconds, cost.cpu, cost.latencies = result["seconds"], result["cpu"], result["latencies"]
+        if self.function.__name__.startswith("publish"):
+            check_published(server, None, work)
+        else:
+            check_worked(server, None, work, ((group.replace(PREFIX, "g"), n) for group, n in result["done"]))
+        return cost
+
+
+@contextmanager
+def _process(arguments: list[str], source: Path) -> Iterator[subprocess.Popen[str]]:
+    """Start a program. End it and its children after the block, or when it hangs."""
+
+    def kill() -> None:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+
+    with subprocess.Popen(
+        [sys.executable, "-m", "bench.programs", *arguments],
+        cwd=ROOT,
+        env=os.environ | {"PYTHONPATH": str(source), "PYTHONDONTWRITEBYTECODE": ""},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    ) as process:
+        timer = threading.Timer(TIMEOUT, kill)
+        timer.start()
+        try:
+            yield process
+        finally:
+            timer.cancel()
+            kill()

@@ -1,0 +1,41 @@
+"""Build an older commit for `--against`. Builds are kept in build/older."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+ROOT = Path(__file__).parents[1]
+
+
+class Older(NamedTuple):
+    """A commit's short name, and the folder with its package."""
+
+    name: str
+    source: Path
+
+
+def build(revision: str) -> Older:
+    """Unpack and compile a commit, unless that was done before."""
+    commit = _run(ROOT, "git", "rev-parse", "--verify", "--end-of-options", f"{revision}^{{commit}}").decode()[:12]
+    folder = ROOT / "build" / "older" / commit
+    built = folder / f"built-{sys.implementation.cache_tag}"
+    if not built.exists():
+        print(f"Building {revision} in {folder} ...", file=sys.stderr)
+        folder.mkdir(parents=True, exist_ok=True)
+        _run(folder, "tar", "-xf", "-", data=_run(ROOT, "git", "archive", commit))
+        _run(folder, sys.executable, "setup.py", "build_ext", "--inplace")
+        built.touch()
+    return Older(commit[:7], folder / "src")
+
+
+def _run(folder: Path, *command: str, data: bytes = b"") -> bytes:
+    done = subprocess.run(command, cwd=folder, input=data, capture_output=True, check=False)
+    if done.returncode:
+        reason = done.stderr.decode(errors="replace")[-2000:]
+        raise pytest.UsageError(f"--against must name a commit that builds. `{' '.join(command)}` failed: {reason}")
+    return done.stdout

@@ -1,0 +1,61 @@
+"""The input and the results of one round of a program."""
+
+from __future__ import annotations
+
+import base64
+import json
+import random
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import rqfast
+
+PREFIX = "customer-"
+TEXTS = 1009
+
+
+class Job:
+    """The messages of a round, and what the program did with them.
+
+    Attributes:
+        done: the group and number of each handled message, in the order of handling.
+        latencies: the seconds of each call, if the program records them.
+        cpu: the processor time of the timed block. None if other processes did the work.
+    """
+
+    def __init__(self, url: str, messages: int, groups: int, size: int) -> None:
+        self.url, self.messages, self.groups = url, messages, groups
+        self.done: list[tuple[str, int]] = []
+        self.latencies: list[float] = []
+        self.seconds = 0.0
+        self.cpu: float | None = None
+        # rqlite may compress a request, so equal texts would make large events look cheap.
+        source = random.Random(0)
+        self._texts = [base64.b64encode(source.randbytes(size)).decode()[:size] for _ in range(TEXTS)]
+
+    def rows(self, first: int = 0, step: int = 1) -> Iterator[tuple[str, dict[str, Any]]]:
+        """Yield groups and events."""
+        for n in range(first, self.messages, step):
+            yield f"{PREFIX}{n % self.groups}", {"number": n, "text": self._texts[n % TEXTS]}
+
+    def fill(self) -> None:
+        """Publish all messages."""
+        with rqfast.connect(self.url) as queue:
+            queue.publish_many(self.rows())
+
+    @contextmanager
+    def timed(self) -> Iterator[None]:
+        """Measure the block. Before and after it, wait while the parent reads the server's counters."""
+        input("ready\n")
+        start, cpu = time.perf_counter(), time.process_time()
+        yield
+        self.seconds, self.cpu = time.perf_counter() - start, time.process_time() - cpu
+        input("finished\n")
+
+    def report(self) -> None:
+        """Send the results to the parent."""
+        results = {name: getattr(self, name) for name in ("seconds", "cpu", "done", "latencies")}
+        sys.stdout.write(json.dumps(results | {"package": rqfast.__file__}))

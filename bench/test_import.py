@@ -1,0 +1,105 @@
+"""Group import: the rate and the memory of `rqfast publish --file`."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from rqfast.sql import Statements
+
+from . import ours
+from .compare import PER_SECOND, RQFAST, rounds_of
+from .measure import Cost, measured, stopwatch
+from .report import Report, Row
+from .servers import Server
+from .sizes import Sizes
+from .workload import TEXT, Work, queue_on
+
+pytestmark = [pytest.mark.benchmark(group="import", timer=stopwatch), pytest.mark.timeout(900)]
+
+ON_FILES_TOO = True
+GROUPS = 1000
+GOALS = {"JSON Lines": 0.6, "a JSON array": None, "CSV": 0.4}
+MAX_GROWTH = 1.2
+OBJECT = f'{{"g":"%s","number":%d,"text":"{TEXT}"}}'
+# The start, a record, what is between two records, and the end.
+FORMATS = {
+    "JSON Lines": ("", OBJECT, "\n", "\n"),
+    "a JSON array": ("[", OBJECT, ",", "]"),
+    "CSV": ("g,number,text\n", f"%s,%d,{TEXT}", "\n", "\n"),
+    "TSV": ("g\tnumber\ttext\n", f"%s\t%d\t{TEXT}", "\n", "\n"),
+}
+# The process reports its own peak in KiB, because ru_maxrss would include the memory of its parent.
+PROGRAM = """
+import sys, time
+from rqfast.cli import main
+code = main()
+print(time.process_time())
+print(open("/proc/self/status").read().split("VmHWM:")[1].split()[0] if sys.platform == "linux" else 0)
+sys.exit(code)
+"""
+
+
+def text_of(form: str, work: Work) -> Iterator[str]:
+    """Yield the text of a file with these messages."""
+    start, record, between, end = FORMATS[form]
+    for n in range(work.messages):
+        yield (between if n else start) + record % (work.group(n), n)
+    yield end
+
+
+def publish_file(server: Server, folder: Path, form: str, messages: int) -> tuple[Cost, float]:
+    """Return the cost and the peak memory in MiB. As for `publish_many`, the time begins when the queue is open."""
+    path = folder / "input"
+    with path.open("w") as file:
+        file.writelines(text_of(form, Work(messages, GROUPS)))
+    with queue_on(server) as queue:
+        command = [sys.executable, "-c", PROGRAM, "publish", "--url", server.url, "--queue", queue, "--json"]
+        with measured(server, messages) as cost:
+            output = subprocess.check_output([*command, "--file", str(path), "--group-field", "g"], text=True)
+        assert server.query(f'SELECT count(*) FROM "{Statements(queue).names["messages"]}"') == [(messages,)]
+    path.unlink()
+    summary, cost.cpu, peak = map(json.loads, output.splitlines())
+    cost.seconds = summary["seconds"]
+    return cost, peak / 1024
+
+
+@pytest.mark.full(0, 3)
+def test_rates(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int, tmp_path: Path) -> None:
+    def many() -> Cost:
+        with queue_on(server) as queue:
+            return ours.publish_many_sync(server, queue, Work(sizes.many, GROUPS))
+
+    def file(form: str) -> Cost:
+        return publish_file(server, tmp_path, form, sizes.many)[0]
+
+    costs = rounds_of(benchmark, min(rounds, 3), {RQFAST: many, **{form: partial(file, form) for form in GOALS}})
+    rates = {side: [cost.rate for cost in found] for side, found in costs.items()}
+    for form, goal in GOALS.items():
+        what = f"rqfast publish of {sizes.many:,} records, {form}"
+        report.add(
+            benchmark, Row("import", server.name, what, "publish_many", PER_SECOND, rates[form], rates[RQFAST], goal)
+        )
+
+
+@pytest.mark.only(0)
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+@pytest.mark.parametrize("form", [*GOALS, pytest.param("TSV", marks=pytest.mark.full)])
+def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, form: str, tmp_path: Path) -> None:
+    many = min(sizes.memory, 1_000_000)
+    few = many // 10
+    small, large = benchmark.pedantic(
+        lambda: [publish_file(server, tmp_path, form, n)[1] for n in (few, many)], rounds=1
+    )
+    what = f"peak memory with {many:,} records, {form}"
+    report.add(
+        benchmark,
+        Row("import", server.name, what, f"{few:,} records", "MiB", [large], [small], MAX_GROWTH, at_most=True),
+    )

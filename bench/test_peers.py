@@ -1,0 +1,87 @@
+"""Other queues on the same work. `python -m bench.peers` has more of them, and more settings."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from contextlib import ExitStack
+from typing import Any
+
+import pytest
+
+from .compare import PER_SECOND
+from .machine import SERVER_CORE, cores
+from .peers import huey, jetstream, litequeue, persist_queue, procrastinate, redis_streams, rqfast
+from .peers.peer import Missing, Peer
+from .peers.pinning import pin_process
+from .peers.rounds import Work, by_64_callers, in_64, in_500, one_by_one, run
+from .peers.servers import started
+from .report import Report, Row
+from .servers import Server
+from .sizes import Sizes
+
+# The warnings of other packages must not end a run.
+pytestmark = [pytest.mark.benchmark(group="peers"), pytest.mark.timeout(600), pytest.mark.filterwarnings("ignore")]
+ON_FILES_TOO = True
+
+STREAMS = (redis_streams.RedisStreams, jetstream.JetStream)
+FILES = (litequeue.LiteQueue, huey.Huey, persist_queue.AckQueue)
+GOALS = {"publish, 64 callers": 2.0, "claim and ack, 64 callers": 1.7}
+ON_NODES, ON_FILE = pytest.mark.only(1, 3), pytest.mark.only(0)
+
+
+def available(stack: ExitStack, report: Report, peers: tuple[type[Peer], ...]) -> dict[type[Peer], str]:
+    """Start the servers of the installed peers, and return their addresses. The report names the missing ones."""
+    addresses = {}
+    for peer in peers:
+        try:
+            version, address = f"{peer.package} {peer.version()}", ""
+            if peer.needs:
+                server = stack.enter_context(started(peer.needs))
+                version, address = f"{version}, {peer.needs} {server.version}", server.address
+                if cores():
+                    pin_process(server.pid, SERVER_CORE)
+        except Missing as missing:
+            report.machine[peer.name] = f"not measured: {missing}"
+        else:
+            report.machine[peer.name] = "; ".join(filter(None, [version, peer.durable("FULL"), peer.cannot]))
+            addresses[peer] = address
+    return addresses
+
+
+@pytest.mark.parametrize(
+    ("work", "peers"),
+    [
+        pytest.param(
+            one_by_one("FULL", 300),
+            (*STREAMS, procrastinate.Procrastinate),
+            id="one",
+            marks=[ON_NODES, pytest.mark.full(3)],
+        ),
+        pytest.param(by_64_callers(5000), STREAMS, id="64-callers", marks=ON_NODES),
+        pytest.param(in_500(5000), STREAMS, id="500-at-once", marks=[ON_NODES, pytest.mark.full(3)]),
+        pytest.param(one_by_one("FULL", 1000), FILES, id="sqlite-one", marks=ON_FILE),
+        pytest.param(in_64(1920), FILES, id="sqlite-64-at-once", marks=ON_FILE),
+    ],
+)
+def test_peers(
+    benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int, work: Work, peers: tuple[type[Peer], ...]
+) -> None:
+    work = work._replace(messages=sizes.scaled(work.messages))
+    ours = rqfast.AsyncOnRqlited if server.nodes else rqfast.EmbeddedApart
+    rates: dict[tuple[type[Peer], str], list[float]] = defaultdict(list)
+
+    def one_round() -> None:
+        server.drop(None)
+        for peer, address in [(ours, server.url), *others.items()]:
+            for what, rate in run(peer, work, address).items():
+                rates[peer, what].append(rate)
+
+    with ExitStack() as stack:
+        others = available(stack, report, peers)
+        if not others:
+            pytest.skip("no peer is installed: pip install '.[peers]'")
+        benchmark.pedantic(one_round, rounds=rounds)
+    for what in (work.publishes, work.works):
+        for peer in others:
+            values = rates[ours, what], rates[peer, what]
+            report.add(benchmark, Row("peers", server.name, what, peer.name, PER_SECOND, *values, GOALS.get(what)))

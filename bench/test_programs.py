@@ -1,0 +1,119 @@
+"""Ordinary programs, compared with the pure-Python transport and, with `--against`, with an older commit."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+import pytest
+
+from . import plain
+from .compare import LEGACY, Comparison
+from .launch import Program
+from .measure import Cost
+from .older import Older
+from .programs import legacy, single
+from .servers import Server
+from .sizes import Sizes
+
+pytestmark = [pytest.mark.benchmark(group="programs"), pytest.mark.timeout(900)]
+ON_FILES_TOO = True
+
+LARGE = 4096
+WORKER = "the README's worker"
+PREFETCH = "the README's worker with `prefetch=200`"
+
+
+class Case(NamedTuple):
+    """A row of the first table, its goal against the pure-Python transport, and whether older commits run it too."""
+
+    title: str
+    program: Program
+    goal: float | None = None
+    older: bool = False
+
+
+# The programs of a family have the same work, so they share one program on the pure-Python transport.
+FAMILIES: dict[str, tuple[Program | tuple[Callable[[Server, int, int], Cost], int], list[Case]]] = {
+    "publish": (
+        Program(legacy.publish, 600, legacy=True),
+        [
+            Case("`publish` in a blocking loop", Program(single.publish, 600), goal=1, older=True),
+            Case("`publish_many`", Program(single.publish_many, 80_000)),
+        ],
+    ),
+    "publish-tasks": (
+        (plain.publish, 400),
+        [
+            Case("`await publish` in 64 tasks", Program(single.publish_in_tasks, 12_000, {"tasks": 64})),
+            Case(
+                "`await publish` in 4,096 tasks", Program(single.publish_in_tasks, 80_000, {"tasks": 4096}), older=True
+            ),
+        ],
+    ),
+    "consume": (
+        Program(legacy.consume, 100, legacy=True),
+        [
+            Case("`claim` and `ack` in a blocking loop", Program(single.consume, 200, groups=100)),
+            Case(
+                "`claim(ack=lease)` in a blocking loop", Program(single.consume_with_ack, 400, groups=100), older=True
+            ),
+            Case(
+                "`claim` and `ack` with `claim_ahead=32, ack_soon=True`",
+                Program(single.consume, 4000, {"claim_ahead": 32, "ack_soon": True}),
+            ),
+        ],
+    ),
+    "consume-tasks": (
+        (plain.claim_and_ack, 200),
+        [
+            Case(WORKER, Program(single.consume_in_worker, 3000)),
+            Case(PREFETCH, Program(single.consume_in_worker, 15_000, {"prefetch": 200})),
+            Case("`claim` and `ack` in 64 tasks", Program(single.consume_in_tasks, 10_000, {"tasks": 64}), goal=100),
+            Case(
+                "`claim` and `ack` in 1,024 tasks",
+                Program(single.consume_in_tasks, 24_000, {"tasks": 1024}, groups=4000),
+                older=True,
+            ),
+        ],
+    ),
+    "publish-4KB": (
+        Program(legacy.publish, 300, size=LARGE, legacy=True),
+        [
+            Case("events of 4 KB: `publish` in a blocking loop", Program(single.publish, 300, size=LARGE)),
+            Case("events of 4 KB: `publish_many`", Program(single.publish_many, 3000, size=LARGE)),
+        ],
+    ),
+    "consume-4KB": (
+        Program(legacy.consume, 80, size=LARGE, legacy=True),
+        [Case(f"events of 4 KB: {WORKER}", Program(single.consume_in_worker, 1200, size=LARGE))],
+    ),
+}
+
+
+def fastest(run: Callable[[Server, int, int], Cost], messages: int, server: Server, sizes: Sizes) -> Callable[[], Cost]:
+    """Return the side with the number of callers that suits the pure-Python transport best."""
+    messages = sizes.scaled(messages, server.nodes)
+    callers = max(sizes.plain_callers, key=lambda callers: run(server, messages // 2, callers).rate)
+    return partial(run, server, messages, callers)
+
+
+@pytest.mark.parametrize("family", FAMILIES)
+def test_programs(comparison: Comparison, server: Server, sizes: Sizes, older: Older | None, family: str) -> None:
+    baseline, cases = FAMILIES[family]
+    sides: dict[str, Callable[[], Cost]] = {}
+    if server.nodes and isinstance(baseline, Program):
+        sides[LEGACY] = partial(baseline.run, server, sizes)
+    elif server.nodes and isinstance(baseline, tuple):
+        sides[LEGACY] = fastest(*baseline, server, sizes)
+    for case in cases:
+        sides[case.title] = partial(case.program.run, server, sizes)
+        if older and case.older:
+            sides[f"older {case.title}"] = partial(case.program.run, server, sizes, older.source)
+    with comparison.of(sides):
+        for title, _, goal, _ in cases:
+            comparison.add_program(title, title, goal)
+            if older:
+                comparison.add_older(title, title, f"older {title}", older.name)
+        comparison.add("subscriptions", f"{PREFETCH}, 1,000 groups", PREFETCH, WORKER, "without it", 4)

@@ -1,0 +1,100 @@
+"""Figures for planning: disk space, the largest event, a failover, and the memory of a long `publish_many`."""
+
+from __future__ import annotations
+
+import random
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import orjson
+import pytest
+
+from rqfast import connect
+from tests.cluster import Cluster
+
+from .claims import MS
+from .memory import STATUS
+from .report import Report, Row
+from .servers import Server
+from .sizes import Sizes
+from .workload import Work, queue_on
+
+GROUP = "sizing"
+pytestmark = [pytest.mark.benchmark(group=GROUP), pytest.mark.timeout(300)]
+ON_FILES_TOO = True
+
+MIB = 1 << 20
+
+
+def test_disk_space(benchmark: Any, report: Report, sizes: Sizes, tmp_path: Path) -> None:
+    messages = sizes.embedded
+
+    def overhead(work: Work) -> float:
+        path = tmp_path / f"{work.messages}-{work.groups}.db"
+        with connect(path) as queue:
+            queue.publish_many(work.rows())
+        return (path.stat().st_size - sum(len(orjson.dumps(event)) for _, event in work.rows())) / messages
+
+    works = Work(0, 1), Work(messages, 1), Work(messages, messages)
+    empty, one, many = benchmark.pedantic(lambda: [overhead(work) for work in works], rounds=1)
+    for what, size in (("a message without its event", one - empty), ("a group with a short name", many - one)):
+        report.add(benchmark, Row(GROUP, "SQLite file", f"disk space of {what}", "", "bytes", [size], [], None))
+
+
+def test_largest_event(benchmark: Any, server: Server, report: Report, rounds: int) -> None:
+    event = random.Random(0).randbytes(8 * MIB - 1).hex()
+    times = []
+
+    def publish() -> None:
+        start = time.perf_counter()
+        queue.publish("g", event)
+        times.append((time.perf_counter() - start) * MS)
+
+    with queue_on(server) as name, connect(server.url, queue=name) as queue:
+        benchmark.pedantic(publish, rounds=rounds)
+        assert queue.stats().messages == rounds
+    report.add(benchmark, Row(GROUP, server.name, "publish an event of 16 MiB", "", "ms", times, [], None))
+
+
+@pytest.mark.only(3)
+@pytest.mark.own_server
+def test_failover(benchmark: Any, server: Server, report: Report, rounds: int) -> None:
+    cluster = server.database
+    assert isinstance(cluster, Cluster)
+    times = []
+
+    def publish() -> None:
+        queue.publish("g", "before")
+        leader = cluster.leader()
+        leader.kill()
+        start = time.perf_counter()
+        queue.publish("g", "after")
+        times.append((time.perf_counter() - start) * MS)
+        leader.restart()
+
+    with connect(server.url, timeout=60) as queue:
+        benchmark.pedantic(publish, rounds=rounds)
+        assert queue.stats().messages == 2 * rounds
+    report.add(benchmark, Row(GROUP, server.name, "publish just after the leader crashed", "", "ms", times, [], None))
+
+
+@pytest.mark.full(0, 3)
+@pytest.mark.own_server
+@pytest.mark.timeout(3600)
+@pytest.mark.skipif(not STATUS.exists(), reason="only Linux reports the peak memory in this way")
+def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+    def measure(messages: int) -> list[float]:
+        command = [sys.executable, "-m", "bench.memory", server.url, str(messages)]
+        return [int(word) / MIB for word in subprocess.check_output(command).split()]
+
+    few, many = sizes.memory // 10, sizes.memory
+    (small, few_ids), (large, many_ids) = benchmark.pedantic(lambda: (measure(few), measure(many)), rounds=1)
+    what = f"peak memory of `publish_many`, {many:,} rows"
+    for title, ours, theirs, goal in (
+        (what, large, small, None),
+        (f"{what}, without the returned ids", large - many_ids, small - few_ids, 1.1),
+    ):
+        report.add(benchmark, Row(GROUP, server.name, title, f"{few:,} rows", "MiB", [ours], [theirs], goal, True))

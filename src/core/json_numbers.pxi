@@ -1,0 +1,173 @@
+# JSON whose numbers keep their digits.
+#
+# orjson reads an integer beyond 64 bits as a float, and refuses to write one. Only values with such an integer take
+# the slower ways in this file.
+
+import dataclasses
+import json
+import sys
+from enum import Enum
+
+from cpython.unicode cimport PyUnicode_AsUTF8AndSize
+from libc.string cimport memcmp
+
+cdef enum:
+    # Each integer with fewer digits fits in 64 bits.
+    LONG_DIGITS = 19
+
+
+def load_json(text, /):
+    """Return the value of JSON text (str or bytes). Integers arrive exactly, also beyond 64 bits."""
+    cdef Py_ssize_t size = 0
+    cdef const char* data = NULL
+    if type(text) is str:
+        data = PyUnicode_AsUTF8AndSize(text, &size)
+    elif type(text) is bytes:
+        data, size = <bytes>text, len(<bytes>text)
+    elif type(text) is int or type(text) is float:
+        # In a column of a type such as JSON, SQLite has already parsed a text that is only a number.
+        return text
+    if not _may_have_big_integer(data, size):
+        return _loads(text)
+    # orjson still decides what is valid, because `json` also accepts NaN and half of a surrogate pair. It gets the
+    # integers in a length that a float can hold.
+    _loads(re.sub(rb"(?<![\d.eE+])(\d{20})\d{280,}(?![\d.eE])", rb"\1", data[:size]))
+    try:
+        return json.loads(text)
+    except RecursionError:
+        raise ValueError("the JSON text is nested too deeply") from None
+
+
+cpdef bytes dump_json(object value):
+    """Return a value as JSON text. Integers keep their digits, also beyond 64 bits. A Decimal becomes text."""
+    try:
+        return _dumps(value, _convert)
+    except TypeError as error:
+        if error.__cause__ is not None and "not JSON serializable" in str(error):
+            # orjson hides why the conversion failed.
+            raise TypeError(str(error.__cause__)) from error.__cause__
+        if "64-bit" not in str(error):
+            raise
+    try:
+        return _dumps(_with_integers_as_text(value, 0), _convert)
+    except ValueError as error:
+        # Python limits the number of digits that it converts.
+        raise TypeError(str(error)) from None
+
+
+def _json_form(value):
+    # Convert a value that orjson does not know.
+    if hasattr(value, "model_dump_json"):
+        return _Fragment(_encoded_by_user(value.model_dump_json(), False))
+    if _is_instance(value, "decimal", "Decimal"):
+        return str(value)
+    if _is_instance(value, "numpy", "generic") and value.dtype.kind in "biuf":
+        # `item` would turn the float32 0.1 into 0.10000000149011612.
+        return float(str(value)) if value.dtype.kind == "f" else value.item()
+    if _is_instance(value, "numpy", "ndarray"):
+        return list(value) if value.ndim else value[()]
+    if _is_instance(value, "msgspec", "Struct"):
+        return _Fragment(sys.modules["msgspec"].json.encode(value))
+    raise TypeError(f"Type is not JSON serializable: {type(value).__name__}")
+
+
+cdef object _convert = _json_form
+
+
+cdef bint _is_instance(object value, str module, str name) except -1:
+    # A module that was not imported has no instances.
+    return isinstance(value, getattr(sys.modules.get(module), name, ()))
+
+
+def json_value_end(bytes text not None, Py_ssize_t start):
+    """Return where the JSON value at `start` ends, or -1 if the text ends first. The value is not validated."""
+    cdef const char* data = text
+    cdef Py_ssize_t size = len(text), at = start, depth = 0
+    while 0 <= at < size:
+        if data[at] == c'"':
+            at += 1
+            while at < size and data[at] not in b'"\n':
+                at += 2 if data[at] == c'\\' else 1
+            # A string cannot contain a line end, so the parser will refuse that value.
+            if at < size and (depth == 0 or data[at] == c'\n'):
+                return at + 1
+        elif data[at] in b"[{":
+            depth += 1
+        elif depth == 0:
+            if at > start and data[at] in b",]} \t\r\n":
+                return at
+        elif data[at] in b"]}":
+            depth -= 1
+            if depth == 0:
+                return at + 1
+        at += 1
+    return -1
+
+
+def json_numbers(bytes text not None):
+    """Return the numbers of valid JSON text as they are written, each followed by a space (bytes)."""
+    cdef const char* data = text
+    cdef Py_ssize_t size = len(text), at = 0, used = 0
+    cdef bytearray buffer = bytearray(size + 1)
+    cdef char* found = buffer
+    while at < size:
+        if data[at] == c'"':
+            at += 1
+            while at < size and data[at] != c'"':
+                at += 2 if data[at] == c'\\' else 1
+        elif data[at] in b"-0123456789":
+            while at < size and data[at] in b"+-.0123456789eE":
+                found[used] = data[at]
+                used += 1
+                at += 1
+            found[used] = c' '
+            used += 1
+        at += 1
+    return found[:used]
+
+
+cdef inline bint _is_digit(char byte) noexcept:
+    return c'0' <= byte <= c'9'
+
+
+cdef bint _may_have_big_integer(const char* data, Py_ssize_t size) noexcept:
+    # A long integer cannot hide between two probes, so most bytes are never read. Digits inside a string can look like
+    # one, which costs only time.
+    cdef Py_ssize_t start, end = LONG_DIGITS - 1
+    while end < size:
+        if _is_digit(data[end]):
+            start = end
+            while start > 0 and _is_digit(data[start - 1]):
+                start -= 1
+            while end < size and _is_digit(data[end]):
+                end += 1
+            if end - start >= LONG_DIGITS and (end == size or data[end] in b",]} \t\r\n"):
+                if _exceeds_64_bits(data + start, end - start, start > 0 and data[start - 1] == c'-'):
+                    return True
+        end += LONG_DIGITS
+    return False
+
+
+cdef bint _exceeds_64_bits(const char* digits, Py_ssize_t count, bint is_negative) noexcept:
+    if is_negative:
+        return count > 19 or (count == 19 and memcmp(digits, b"9223372036854775808", 19) > 0)
+    return count > 20 or (count == 20 and memcmp(digits, b"18446744073709551615", 20) > 0)
+
+
+cdef object _with_integers_as_text(object value, int depth):
+    # Copy the containers that orjson knows. The limit is that of orjson, and ends a circular reference.
+    if depth > 255:
+        raise TypeError("the value is nested too deeply, or contains itself")
+    if isinstance(value, Enum):
+        return _with_integers_as_text(value.value, depth + 1)
+    if isinstance(value, int) and not isinstance(value, bool):
+        return _Fragment(int.__repr__(value))
+    if isinstance(value, dict):
+        return {name: _with_integers_as_text(item, depth + 1) for name, item in value.items()}
+    if isinstance(value, list) or type(value) is tuple:
+        return [_with_integers_as_text(item, depth + 1) for item in value]
+    if dataclasses.is_dataclass(type(value)):
+        has_slots = "__slots__" in vars(type(value))
+        names = [one.name for one in dataclasses.fields(value)] if has_slots else vars(value)
+        return {name: _with_integers_as_text(getattr(value, name), depth + 1) for name in names if name[:1] != "_"}
+    return value

@@ -1,0 +1,139 @@
+# StoredProgram: the short statements of common requests to rqlite (sql/queue/stored.sql).
+
+# While a client only publishes, it asks for the time and the hint once in this many seconds, or requests.
+cdef double OUTCOME_SECONDS = 0.5
+cdef int OUTCOME_REQUESTS = 64
+
+
+@cython.final
+cdef class StoredProgram(Program):
+    """A `Program` for plain publishes, or for one ack, the claim of one message, or both."""
+
+    # The statements whose third parameter is the time. It is empty if the program begins like a general one.
+    cdef list timed
+    cdef double now
+    # The statement that inserts the messages, if the program ends without `outcome`. Else None.
+    cdef readonly object insert_slot
+
+    def statements(self, double now):
+        """Return the statements, like `Program.statements`."""
+        self.now = now
+        if not self.timed:
+            return Program.statements(self, now)
+        for statement in self.timed:
+            statement[3] = now
+        return self.sql
+
+    cdef int _add_timed(self, int statement, list parameters) except -1:
+        self._add(statement, parameters)
+        self.timed.append(self.sql[-1])
+        return 0
+
+    cdef int _publish_plain(self, Request request, double now) except -1:
+        cdef Publish call = request.plain_publishes[0]
+        cdef StatementTexts texts = self.texts
+        event = call.text if request.publish_count == 1 else None
+        is_single = event is not None and _stays_text(call.group) and _stays_text(event)
+        if is_single:
+            self._add_timed(STORED_MESSAGE, [call.group, event, 0.0])
+            self._add_timed(STORED_PUBLISH, [self.lane, request.number, 0.0, call.group, call.priority])
+        else:
+            self._begin()
+            self._publish()
+        if not texts.outcomes_to_skip or now >= texts.next_outcome_at:
+            texts.outcomes_to_skip, texts.next_outcome_at = OUTCOME_REQUESTS, now + OUTCOME_SECONDS
+            return self._add(OUTCOME, [self.lane])
+        texts.outcomes_to_skip -= 1
+        self.insert_slot = len(self.sql) - 2
+        return 0 if is_single else self._add(SINGLE_END, [])
+
+    cdef int _ack_and_claim(self, Request request) except -1:
+        cdef ClaimSet claim
+        if request.ack_count:
+            self._add_timed(
+                STORED_ACK_FIRST if request.claims else STORED_ACK, [self.lane, request.number, 0.0, *request.ack_rows[0]])
+        else:
+            self._add_timed(LANE_STEP, [self.lane, request.number, 0.0])
+            self._add_timed(STORED_TURN, [None, None, 0.0])
+        if not request.claims:
+            return 0
+        claim = request.claims[0]
+        # `replies` moves the lease to the first slot, because the last one has the outcome.
+        self.claim_slots.append((0, request.claims))
+        kind = claim._kind()
+        groups = None if kind is None else claim.group_filter[1]
+        parameters = [claim.token, claim.visibility, groups, self.lane]
+        if kind == "indexed":
+            self._add_indexed(WAKE_INDEXED, [1 + EXTRA_GROUPS_TO_WAKE, None, groups])
+            return self._add_indexed(STORED_CLAIM_INDEXED, parameters)
+        self._add(WAKE_DUE, [1 + EXTRA_GROUPS_TO_WAKE])
+        if kind is None:
+            return self._add(STORED_CLAIM_ANY, parameters)
+        return self._add(STORED_CLAIM_LIST if kind == "list" else STORED_CLAIM_PREFIX, parameters)
+
+    def general_slots(self, list slots not None, list results not None):
+        """Return the rows of a reply in the form that `replies` takes. `results` are those of `decode_reply`."""
+        cdef Request request = self.requests[0]
+        if len(slots) != len(self.names):
+            return slots
+        slots = list(slots)
+        if self.insert_slot is not None:
+            last_seq = results[self.insert_slot].get("last_insert_id")
+            if type(last_seq) is int and last_seq > 0:
+                # The queue's time is at least that of the client.
+                slots[-1] = [[_json([request.number, last_seq - request.publish_count, None, None]), self.now, None]]
+        elif slots[-1] and not request.publish_count:
+            row = slots[-1][0]
+            if len(row) != 2 + len(request.claims) or type(row[1]) not in (int, float):
+                raise MalformedReply("the lane's row is not what it should be")
+            number, lost, hint = _json_list(row[0], 3, "the lane's row")
+            slots[-1] = [[_json([number, None, lost, None]), row[1], hint]]
+            if request.claims:
+                until = row[1] + (<ClaimSet>request.claims[0]).visibility
+                slots[0] = [] if row[2] is None else [_taken_lease(row[2], until)]
+        return slots
+
+
+def shortest_program(StatementTexts texts not None, Request request not None, double now):
+    """Return the program that costs rqlite least for this request. `now` is an estimate of the queue's time."""
+    cdef StoredProgram program
+    cdef bint is_plain = not (
+        request.other_count or request.has_options or request.after_claims or request.needed_acks
+        or request.outcome is not None or request.cleanup_priority is not None)
+    if is_plain and request.publish_count and not (request.ack_count or request.claims):
+        program = _stored_program(texts, request)
+        program._publish_plain(request, now)
+        return program
+    # This client does more than publish, so its claims may wait for the next hint.
+    texts.outcomes_to_skip = 0
+    if is_plain and _is_one_ack_or_claim(request) and not (request.claims and texts.line_requests):
+        program = _stored_program(texts, request)
+        program._ack_and_claim(request)
+        return program
+    return merge(texts, [request])
+
+
+cdef StoredProgram _stored_program(StatementTexts texts, Request request):
+    cdef StoredProgram program = StoredProgram.__new__(StoredProgram)
+    program._start(texts, [request])
+    program.timed = []
+    return program
+
+
+cdef bint _is_one_ack_or_claim(Request request) except -1:
+    cdef ClaimSet claim
+    if request.publish_count or request.ack_count > 1 or request.acks_runs or len(request.claims) > 1:
+        return False
+    if request.ack_count:
+        _, token, group = request.ack_rows[0]
+        if not (_stays_text(token) and _stays_text(group)):
+            return False
+    if not request.claims:
+        return request.ack_count == 1
+    claim = request.claims[0]
+    return claim.limit == 1 and not (claim.run or claim.min_priority)
+
+
+cdef bint _stays_text(str parameter) except -1:
+    # rqlite turns a parameter such as x'61' into a blob, even with spaces around it.
+    return not parameter.rstrip().endswith("'")

@@ -1,0 +1,87 @@
+# The numbers and positions that the core and the SQL must agree on. sql/loader.py reads `CONSTANTS` and `ROWS`.
+#
+# Clients send them to hubs of other versions. So keep the numbers, and add fields only at the end of a row.
+
+# What a settlement does.
+cdef enum:
+    OP_ACK = 0
+    OP_NACK = 1
+    OP_PARK = 2
+    OP_DEFER = 3
+    OP_EXTEND = 4
+    OP_DEAD = 5
+    OP_UNCLAIM = 6
+
+ACK, NACK, PARK, DEFER, EXTEND, DEAD, UNCLAIM = OP_ACK, OP_NACK, OP_PARK, OP_DEFER, OP_EXTEND, OP_DEAD, OP_UNCLAIM
+
+# What happens to a publish if a message with its key waits.
+cdef enum:
+    ALWAYS_PUBLISH = 0
+    SKIP = 1
+    REPLACE = 2
+
+# The hint of a reply is the highest priority that may have work, or -1. The fragment extra_hint adds these to it.
+cdef enum:
+    TIMER_DUE = 1024
+    # A limit has a line.
+    GROUPS_WAIT = 2048
+    # A line is due.
+    TRY_NEXT = 4096
+
+# What a parked message has instead of a token.
+cdef str PARKED = "__parked__"
+
+# In SQL, {PARK} is 2.
+CONSTANTS = {
+    "NACK": OP_NACK, "PARK": OP_PARK, "DEFER": OP_DEFER, "EXTEND": OP_EXTEND, "DEAD": OP_DEAD, "UNCLAIM": OP_UNCLAIM,
+    "ALWAYS_PUBLISH": ALWAYS_PUBLISH, "SKIP": SKIP, "REPLACE": REPLACE,
+    "TIMER_DUE": TIMER_DUE, "GROUPS_WAIT": GROUPS_WAIT, "TRY_NEXT": TRY_NEXT,
+    "PARKED": f"'{PARKED}'",
+}
+
+# The JSON lists that the core sends, each with the function that writes it. In SQL, {publish.key} is 7.
+ROWS = {
+    # `_full_row`. `ack` is the position of the ack that the message depends on. Only some rows have the last two
+    # fields. Plain messages on their way to a hub have only the first two.
+    "publish": ("group", "event", "rank", "delay", "headers", "dedup_id", "ack", "key", "if_waiting", "expires"),
+    # How the next two rows begin. Only leases of a run have a turn.
+    "lease": ("seq", "token", "group"),
+    # `Batch._ack_rows`
+    "ack": ("seq", "token", "group", "turn"),
+    # `Batch._add_settlements`. The argument is a number of seconds, a turn (`unclaim`), or one of the next two rows.
+    "settle": ("seq", "token", "group", "op", "argument", "turn"),
+    # `Settlement._argument`
+    "retry": ("seconds", "error", "uncounted"),
+    "dead_letter": ("reason", "error"),
+    # `Program._begin`
+    "request": ("lane", "number", "messages_before"),
+    # `Program._end`
+    "share": ("lane", "acks_from", "acks_to", "others_from", "others_to"),
+}
+
+cdef Py_ssize_t SETTLE_OP = ROWS["settle"].index("op")
+cdef Py_ssize_t DEDUP_ID = ROWS["publish"].index("dedup_id")
+cdef Py_ssize_t TIED_ACK = ROWS["publish"].index("ack")
+cdef Py_ssize_t IF_WAITING = ROWS["publish"].index("if_waiting")
+cdef Py_ssize_t EXPIRES = ROWS["publish"].index("expires")
+# The three lengths of such a row.
+cdef Py_ssize_t PLAIN_ROW = ROWS["publish"].index("rank")
+cdef Py_ssize_t FULL_ROW = IF_WAITING
+cdef Py_ssize_t LONG_ROW = len(ROWS["publish"])
+
+# The stored fields of a message, in the order in which all reads return them (the fragment `fields`).
+FIELDS = ("seq", "group_id", "event", "rank", "headers", "published_at", "key")
+
+cdef enum:
+    SEQ, GROUP_ID, EVENT, RANK, HEADERS, PUBLISHED_AT, KEY
+    # A claim also returns these (the fragment `claimed`). Hubs of earlier releases omit the last one.
+    ATTEMPTS, LOCK_EXPIRY, PRIORITY, TURN, MESSAGE_EXPIRY, CLAIMED_FIELDS
+    # The rows of a run have the due time before it.
+    DUE = MESSAGE_EXPIRY
+
+# The result of the statement `outcome`, with its JSON list unpacked. Only requests on user tables have an answer.
+cdef enum:
+    RESULT_NUMBER, RESULT_BASE, RESULT_LOST_ACKS, RESULT_LOST_OTHERS, RESULT_TIME, RESULT_HINT, RESULT_ANSWER
+    # `operate_outcome` has these instead of the lost settlements.
+    RESULT_DONE = RESULT_LOST_ACKS
+    RESULT_UPTO = RESULT_LOST_OTHERS

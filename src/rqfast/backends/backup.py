@@ -1,0 +1,103 @@
+"""Back up and restore a whole database. A backup is a SQLite file, whichever backend it comes from."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from ..database_url import DatabaseUrl, sqlite_path
+from ..errors import ConfigError
+from .rqlite import backup as clusters
+from .schema_admin import with_admin_connection
+from .sqlite import backup as files
+from .sqlite.backup import Progress
+
+
+@dataclass(frozen=True)
+class Backup:
+    """A checked copy of a database. `size` is in bytes."""
+
+    path: Path
+    tables: list[str]
+    size: int
+
+
+def write_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Backup:
+    """Write a backup. It gets its name only when it is checked and on the disk, so a failure keeps the previous one."""
+    _require_other_file(where, file)
+    file = file.resolve()
+    if not file.parent.is_dir():
+        raise ConfigError(f"the folder {file.parent} does not exist; create it first")
+    for ending in files.SIDE_FILES:
+        # SQLite would apply an old log to the new file.
+        if os.path.exists(f"{file}{ending}"):
+            raise ConfigError(f"{file} is in use or was not closed, as {file.name}{ending} exists; choose another name")
+    with TemporaryDirectory(prefix=".rqfast-backup-", dir=file.parent) as folder:
+        copy = Path(folder, "partial")
+        copy.touch(0o600)
+        if where.is_rqlite:
+            asyncio.run(with_admin_connection(where, lambda database: clusters.download(database, copy, progress)))
+        else:
+            files.snapshot(_path(where), copy, progress)
+        backup = Backup(file, files.check(copy, "the database", progress), copy.stat().st_size)
+        _flush(copy, os.O_RDWR)
+        with suppress(FileNotFoundError, PermissionError):
+            files.copy_access(file, copy)
+        copy.replace(file)
+    with suppress(OSError):  # Windows and some network file systems cannot flush a folder.
+        _flush(file.parent, os.O_RDONLY)
+    return backup
+
+
+@contextmanager
+def read_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Iterator[Backup]:
+    """Yield a checked, temporary copy of a backup or a queue file, for `restore_backup`, which changes it."""
+    _require_other_file(where, file)
+    with TemporaryDirectory(prefix="rqfast-restore-") as folder:
+        copy = Path(folder, "copy")
+        files.snapshot(file, copy, progress)
+        yield Backup(copy, files.check(copy, str(file), progress), copy.stat().st_size)
+
+
+def count_tables(where: DatabaseUrl) -> int | None:
+    """Return how many tables a restore would replace. None means that the file is too damaged to tell."""
+    if where.is_rqlite:
+        return len(asyncio.run(with_admin_connection(where, lambda database: database.read([files.SQL["tables"]]))))
+    try:
+        return len(files.tables(_path(where)))
+    except files.Damaged:
+        return None
+
+
+def restore_backup(where: DatabaseUrl, backup: Backup, progress: Progress) -> Path | None:
+    """Replace the whole database. If a damaged file had to be renamed, return its new path."""
+    if not where.is_rqlite:
+        return files.replace(_path(where), backup.path, progress)
+    asyncio.run(with_admin_connection(where, lambda database: clusters.load(database, backup.path, progress)))
+    return None
+
+
+def _path(where: DatabaseUrl) -> Path:
+    return Path(sqlite_path(where.url)).resolve()
+
+
+def _require_other_file(where: DatabaseUrl, file: Path) -> None:
+    if str(file) == "-" or (file.exists() and not file.is_file()):
+        raise ConfigError(f"a backup must be a regular file such as backup.db, got {file}")
+    for ending in () if where.is_rqlite else ("", *files.SIDE_FILES):
+        own = Path(f"{_path(where)}{ending}")
+        if file.resolve() == own or (file.exists() and own.exists() and file.samefile(own)):
+            raise ConfigError(f"{file} belongs to the database itself; name another file")
+
+
+def _flush(path: Path, flags: int) -> None:
+    descriptor = os.open(path, flags)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

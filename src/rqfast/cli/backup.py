@@ -1,0 +1,64 @@
+"""`rqfast backup`: copy a whole database into a checked file."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Annotated, TypeAlias
+
+import typer
+
+from ..backends.backup import write_backup
+from .console import print_result, redact_url
+from .database import resolve_database
+from .exit_codes import InvalidUsage
+from .options import Json, Url
+from .progress import Bar
+
+File: TypeAlias = Annotated[str, typer.Argument(help="The backup, a SQLite file.", metavar="FILE", show_default=False)]
+
+
+def backup(file: File, url: Url = None, json: Json = False) -> None:
+    """Copy the whole database into a file, with all queues and your own tables. Programs can keep running.
+
+    An existing FILE is replaced only after the new backup has passed its check.
+    """
+    path, where = backup_path(file), resolve_database(url)
+    with clean_up_on_sigterm(), Stages() as stages:
+        done = write_backup(where, path, stages.report)
+    values = {"database": redact_url(where.url), "file": file, "tables": len(done.tables), "bytes": done.size}
+    print_result(json, values, f"Saved a checked backup of {redact_url(where.url)} as {file}.")
+
+
+def backup_path(file: str) -> Path:
+    """Return the path in the argument FILE. The error does not repeat a URL, which may have a password."""
+    if "://" in file or file.endswith(("/", os.sep)):
+        raise InvalidUsage("FILE must be the path of a file such as backup.db; pass the database with --url")
+    return Path(os.path.expanduser(file))
+
+
+class Stages(Bar):
+    """A progress bar that starts again for each stage of a copy."""
+
+    def __init__(self) -> None:
+        super().__init__("Starting", None, "MB", has_rate=False)
+
+    def report(self, stage: str, done: int, total: int | None) -> None:
+        """Show how many bytes of a stage are done."""
+        if stage != self.tasks[0].description:
+            self.remove_task(self._task)
+            self._task = self.add_task(stage, total=total, note="")
+        self.show(done // 1_000_000, done)
+
+
+@contextmanager
+def clean_up_on_sigterm() -> Iterator[None]:
+    """Treat SIGTERM like Ctrl-C, so that a job that is stopped leaves no large temporary file behind."""
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, before)

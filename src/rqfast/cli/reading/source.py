@@ -1,0 +1,142 @@
+"""Read a file or stdin as blocks of UTF-8, whatever its compression and encoding."""
+
+from __future__ import annotations
+
+import codecs
+import gzip
+import io
+import os
+import re
+import select
+import sys
+import zlib
+from collections.abc import Iterator
+from itertools import chain
+from pathlib import Path
+from typing import Any, Self
+
+from ...errors import ConfigError, RqfastError
+
+BLOCK_SIZE = 1 << 20
+# How long a pipe can be empty before its block ends, in seconds. Small blocks would need many commits.
+PIPE_WAIT = 0.002
+MAX_PIPE_READS = 256
+# A byte order mark, or the zeros of a first character from ASCII.
+ENCODINGS = {
+    rb"\xef\xbb\xbf": "utf-8",
+    rb"\xff\xfe\0\0|[^\0]\0\0\0": "utf-32-le",
+    rb"\0\0\xfe\xff|\0\0\0[^\0]": "utf-32-be",
+    rb"\xff\xfe|[^\0]\0": "utf-16-le",
+    rb"\xfe\xff|\0[^\0]": "utf-16-be",
+}
+NOT_TEXT = {
+    rb"PK\x03\x04|\xd0\xcf\x11\xe0": "is a spreadsheet or a ZIP archive; save it as CSV, or unpack it",
+    rb"BZh\d1AY|\xfd7zXZ|\x28\xb5\x2f\xfd|\x1f\x8b": "has a compression other than plain gzip; unpack it",
+    rb"PAR1\x15|SQLite format 3\0": "is a Parquet or SQLite file; export it as CSV or JSON Lines",
+}
+
+# Bytes that cannot be decoded become invalid UTF-8. The reader of the format then reports their line.
+codecs.register_error("rqfast.mark", lambda error: ("\udcff", getattr(error, "end", 0)))
+
+
+class CorruptInput(RqfastError):
+    """A compressed file is damaged or incomplete."""
+
+
+class Source:
+    """A file or stdin.
+
+    Attributes:
+        name: The path of the file, or "-" for stdin.
+        size: The size of the file in bytes. None if it is unknown.
+    """
+
+    def __init__(self, file: Path | None, encoding: str | None) -> None:
+        self.name = "-" if file is None else os.fspath(file.absolute())
+        self.size = file.stat().st_size or None if file is not None and file.is_file() else None
+        self._label = "the input" if file is None else self.name
+        self._encoding = encoding
+        raw: Any = sys.stdin.buffer if file is None else _open(file)
+        self._raw: Any = raw if hasattr(raw, "peek") else io.BufferedReader(raw)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self.name != "-":
+            self._raw.close()
+
+    @property
+    def position(self) -> int | None:
+        """How much of `size` was read."""
+        return None if self.size is None else int(self._raw.tell())
+
+    def blocks(self) -> Iterator[bytes]:
+        """Yield the text as it arrives. No block ends between CR and LF.
+
+        Raises:
+            CorruptInput: The file is damaged or incomplete. The text before the damage was yielded.
+        """
+        held = b""
+        for block in self._decoded():
+            text = held + block
+            end = max(len(text.rstrip(b"\r")), len(text) - 2)
+            held = text[end:]
+            if end:
+                yield text[:end]
+        if held:
+            yield held
+
+    def _decoded(self) -> Iterator[bytes]:
+        rest, start = self._unpacked(), b""
+        while len(start) < 4 and (more := next(rest, b"")):
+            start += more
+        for pattern, cause in NOT_TEXT.items():
+            if re.match(pattern, start):
+                raise ConfigError(f"{self._label} {cause}")
+        found = next((name for pattern, name in ENCODINGS.items() if re.match(pattern, start)), None)
+        encoding = codecs.lookup(self._encoding or found or "utf-8").name
+        if found and start.startswith("\ufeff".encode(found)):
+            encoding, start = found, start.removeprefix("\ufeff".encode(found))
+        elif encoding in ("utf-16", "utf-32"):
+            encoding = found or f"{encoding}-le"
+        if encoding == "utf-8":
+            yield from chain([start], rest)
+        else:
+            for text in codecs.iterdecode(chain([start], rest), encoding, "rqfast.mark"):
+                yield text.encode(errors="surrogatepass")
+
+    def _unpacked(self) -> Iterator[bytes]:
+        is_gzip = self._raw.peek(1).startswith(b"\x1f") or self.name.lower().endswith(".gz")
+        file = gzip.GzipFile(fileobj=self._raw) if is_gzip else self._raw
+        block, reads, cause = bytearray(), 0, None
+        try:
+            while data := file.read1(BLOCK_SIZE - len(block)):
+                block += data
+                reads += 1
+                if len(block) == BLOCK_SIZE or reads == MAX_PIPE_READS or not self._has_more():
+                    yield bytes(block)
+                    block, reads = bytearray(), 0
+        except EOFError:
+            cause = "is incomplete: the compressed data ends too early"
+        except (zlib.error, gzip.BadGzipFile) as error:
+            cause = f"is damaged or not a gzip file: {error}"
+        if block:
+            yield bytes(block)
+        if cause:
+            raise CorruptInput(f"{self._label} {cause}")
+
+    def _has_more(self) -> bool:
+        """Return True if the next read does not have to wait."""
+        if self.size is not None or (sys.platform != "win32" and self._raw.seekable()):
+            return True
+        return sys.platform != "win32" and bool(select.select([self._raw], [], [], PIPE_WAIT)[0])
+
+
+def _open(file: Path) -> Any:
+    try:
+        return file.open("rb")
+    except FileNotFoundError as error:
+        raise ConfigError(f"the file {file} does not exist") from error
+    except IsADirectoryError as error:
+        raise ConfigError(f"{file} is a folder, not a file") from error

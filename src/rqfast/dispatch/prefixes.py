@@ -1,0 +1,105 @@
+"""Creates an index when a claim's prefix has many groups, and lets claims use it (sql/queue/prefixes.sql)."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable
+from functools import lru_cache, partial
+from typing import Any
+
+import orjson
+
+from .._core import Claim, Transaction
+from ..backends.base import Query, Rows
+from ..errors import RqfastError
+from ..sql import Statements
+from ..sql.objects import NUMBER, numbered
+
+log: logging.Logger = logging.getLogger("rqfast")
+
+# Reading fewer groups costs a claim less than an index would cost all writes.
+MIN_GROUPS = 200
+# How many lengths of prefixes get indexes. Each makes all writes of the queue slower.
+MAX_LENGTHS = 8
+# Seconds between two checks whether a prefix has grown, and whether the indexes of a length still exist.
+GROWTH_INTERVAL = 1.0
+INDEX_INTERVAL = 30.0
+# How many prefixes a transport remembers.
+MAX_PREFIXES = 10_000
+
+
+@lru_cache(maxsize=256)
+def _length(bounds: str) -> int:
+    return len(orjson.loads(bounds)[0])
+
+
+class PrefixIndexes:
+    """What one transport knows about the indexes for prefixes. It does no I/O.
+
+    Args:
+        prepare: converts a statement to the form that the database takes.
+    """
+
+    def __init__(self, statements: Statements, prepare: Callable[[list[Any]], list[Any]]) -> None:
+        self._statements = statements
+        self._prepare = prepare
+        self._lengths: set[int] = set()
+        # When each prefix without an index, and each length with one, is checked again.
+        self._next_check: dict[str | int, float] = {}
+        self._has_warned = False
+
+    def choose(self, claim: Claim) -> None:
+        """Let a claim use the index of its prefix, if there is one."""
+        if claim.group_filter is not None and claim.group_filter[0] != "list":
+            bounds = claim.group_filter[1]
+            claim.group_filter = "indexed" if _length(bounds) in self._lengths else "prefix", bounds
+
+    def check(self, claim: Claim) -> Query[Transaction | None] | None:
+        """Return a query if the claim's prefix must be checked now. Its result creates the indexes that are missing.
+
+        After that transaction, call `created` or `failed`.
+        """
+        if claim.group_filter is None or claim.group_filter[0] == "list":
+            return None
+        bounds, now = claim.group_filter[1], time.monotonic()
+        length = _length(bounds)
+        key, interval = (length, INDEX_INTERVAL) if length in self._lengths else (bounds, GROWTH_INTERVAL)
+        if now < self._next_check.get(key, 0.0):
+            return None
+        if len(self._next_check) >= MAX_PREFIXES:
+            self._next_check.clear()
+        self._next_check |= {length: now + INDEX_INTERVAL, key: now + interval}
+        statement = [self._statements.queue["prefix_state"], bounds, MIN_GROUPS]
+        return Query(["prefix_state"], [statement], partial(self._creation, length), is_weak=True)
+
+    def _creation(self, length: int, rows: list[Rows]) -> Transaction | None:
+        has_many, listed = rows[0][0]
+        indexes: list[str] = orjson.loads(listed)
+        stem = self._statements.names["g_prefix"].removesuffix(NUMBER)
+        ends = [name.removeprefix(stem) for name in indexes if name.startswith(stem)]
+        self._lengths = {int(end) for end in ends if end.isdecimal()}
+        if not has_many or length in self._lengths:
+            return None
+        if len(self._lengths) >= MAX_LENGTHS:
+            if not self._has_warned:
+                self._has_warned = True
+                log.warning(
+                    "claims with a prefix of %d characters read all its groups, because the queue already has indexes "
+                    "for %d lengths; use a prefix with one of the lengths %s",
+                    length, MAX_LENGTHS, ", ".join(map(str, sorted(self._lengths))),
+                )  # fmt: skip
+            return None
+        texts = self._statements.queue
+        statements: dict[str, list[Any]] = {name: [numbered(texts[name], length)] for name in ("g_prefix", "g_ranked")}
+        statements["prefix_guard"] = [texts["prefix_guard"], f"{stem}[0-9]*", MAX_LENGTHS]
+        return Transaction([], [], [(name, self._prepare(one)) for name, one in statements.items()])
+
+    def created(self, claim: Claim) -> None:
+        """Note that the indexes for the claim's prefix exist now."""
+        assert claim.group_filter is not None
+        self._lengths.add(_length(claim.group_filter[1]))
+
+    def failed(self, error: RqfastError) -> None:
+        """Note that they could not be created. Claims work without them."""
+        log.warning("the index for a prefix could not be created, a later claim tries again: %s", error)

@@ -1,0 +1,46 @@
+-- What all operating calls share. Each "operation" in this folder lists the statements of one call, in their order.
+-- The core sends operate_forget and operate_outcome after them.
+--
+-- A call that changes many rows runs in steps, each in its own transaction. A step first saves its plan in the lane's
+-- row. Later statements follow it, so a result can be read after a lost reply:
+--   done    the number of rows that this step changes
+--   picked  a JSON list of their groups, or of the seqs of dead letters
+--   upto    where this step ends, or NULL if it is the last one
+--   base    the seq or the time at which the call began. It leaves later rows alone.
+--
+-- All statements of an operation get the same parameters (`AdminOperation._parameters` in core/admin.pxi):
+--   1  the lane
+--   2  a JSON list of groups, or of whatever else the call is about
+--   3  a seq, or a JSON list of seqs
+--   4  the upto of the last step, or the lowest of these seqs
+--   5  the base of the last step (NULL in the first one), or the highest of these seqs
+--   6  the maximum number of rows in this step
+--
+-- parameters: lane
+
+-- fragment: running
+-- True if message {x} has a live lease and is not parked.
+({x}.locked_by IS NOT NULL AND {x}.locked_by<>{PARKED} AND {x}.lock_expiry>={t})
+
+-- fragment: picked
+-- The list that this step saved, as a table.
+json_each({noted(picked)})
+
+-- name: operate_ready
+-- Same as groups_ready, for the saved groups.
+UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at} WHERE group_id IN (SELECT value FROM {picked})
+
+-- name: operate_drain
+{drain}
+
+-- name: operate_forget
+-- Clear the saved list. It may be long and is not needed again.
+UPDATE {lane} SET picked=NULL WHERE lane=:lane
+
+-- name: operate_outcome
+-- Return the number of rows, and what the next step needs.
+UPDATE {state} SET busy=0 RETURNING {noted(n)},{noted(base)},{noted(done)},{noted(upto)},t,{work_hint}
+
+-- name: operate_outcome_again
+-- The same, read after a lost reply.
+SELECT n,base,done,upto,{t},{work_hint} FROM {lane} WHERE lane=:lane

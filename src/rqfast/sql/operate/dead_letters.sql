@@ -1,0 +1,94 @@
+-- Returning dead letters to the queue, and dropping them.
+--
+-- parameters: lane, group, seqs, lowest_seq, highest_seq, step_size
+
+-- operation: redrive
+redrive_pick_all, redrive_insert, redrive_groups, redrive_ready, redrive_delete
+
+-- operation: redrive_group
+redrive_pick_group, redrive_insert, redrive_groups, redrive_ready, redrive_delete
+
+-- operation: redrive_seqs
+redrive_pick_seqs, redrive_insert, redrive_groups, redrive_ready, redrive_delete
+
+-- fragment: redrive_pick
+-- parameters: lane, group, _, after, began_at, step_size
+-- short: dead_seq=s
+-- Save the next dead letters {x}, by seq.
+UPDATE {lane} SET base=coalesce(:began_at,{t}), (done,upto,picked)=(
+    SELECT count(*), iif(count(*)=:step_size,max(dead_seq),NULL), json_group_array(dead_seq) FROM (
+        SELECT d.seq AS dead_seq FROM {dead} d {x}
+            AND d.seq>:after
+            AND d.died_at<=coalesce(:began_at,{t})  -- Skip those that died after the call began.
+        ORDER BY d.seq LIMIT :step_size
+    )
+)
+WHERE lane=:lane
+
+-- name: redrive_pick_all
+{redrive_pick(NOT INDEXED WHERE 1)}
+
+-- name: redrive_pick_group
+{redrive_pick(INDEXED BY {x_group} WHERE d.group_id={unwrap(:group)})}
+
+-- name: redrive_pick_seqs
+-- short: dead_seq=s
+-- Save those of the seqs that exist.
+UPDATE {lane} SET (done,picked)=(
+    SELECT count(*), json_group_array(dead_seq) FROM (
+        SELECT d.seq AS dead_seq FROM {dead} d
+        WHERE d.seq BETWEEN :lowest_seq AND :highest_seq AND d.seq IN (SELECT value FROM json_each(:seqs))
+            AND (:group IS NULL OR d.group_id={unwrap(:group)})
+        ORDER BY d.seq LIMIT :step_size
+    )
+)
+WHERE lane=:lane
+
+-- fragment: picked_dead
+-- The saved dead letters, as d.
+{picked} j CROSS JOIN {dead} d NOT INDEXED ON d.seq=j.value
+
+-- name: redrive_insert
+-- Keep seqs and due times, so they come in their old order, before newer messages.
+INSERT INTO {messages}({fields()},due,error)
+SELECT {fields(d.)},d.due,d.error FROM {picked_dead}
+
+-- name: redrive_groups
+-- A deleted group returns with the highest priority of its dead letters.
+INSERT INTO {groups}(group_id,priority,turn)
+SELECT d.group_id,max(d.priority),{fresh_turn}
+FROM {picked_dead} WHERE 1
+GROUP BY d.group_id
+ORDER BY min(d.seq)
+ON CONFLICT(group_id) DO UPDATE SET priority=excluded.priority WHERE {groups}.priority<0
+
+-- name: redrive_ready
+UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at}
+WHERE group_id IN (SELECT d.group_id FROM {picked_dead})
+
+-- name: redrive_delete
+DELETE FROM {dead}
+WHERE seq IN (SELECT value FROM {picked})
+    AND seq BETWEEN (SELECT min(value) FROM {picked}) AND (SELECT max(value) FROM {picked})
+
+-- operation: drop
+drop_count, dedup_index, drop_forget, drop_steps, drop
+
+-- fragment: drop_rows
+seq BETWEEN :lowest_seq AND :highest_seq AND seq IN (SELECT value FROM json_each(:seqs))
+
+-- name: drop_count
+UPDATE {lane} SET done=(SELECT count(*) FROM {dead} WHERE {drop_rows}) WHERE lane=:lane
+
+-- name: drop_forget
+{forget(FROM {dead} WHERE {drop_rows})}
+
+-- name: drop_steps
+DELETE FROM {steps} WHERE seq IN (SELECT seq FROM {dead} WHERE {drop_rows})
+
+-- name: drop
+DELETE FROM {dead} WHERE {drop_rows}
+
+-- name: traceback_save
+-- The same transaction has stored the dead letter. This is sent like a statement of a user.
+INSERT OR REPLACE INTO {tracebacks}(seq,traceback) VALUES(?,?)

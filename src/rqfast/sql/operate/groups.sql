@@ -1,0 +1,55 @@
+-- Pages of groups, in several orders. `listed` (states.sql) has a row for each group.
+--
+-- parameters: now, state, after_key, after_group, count, bounds
+
+-- fragment: state_of
+-- The state that an operator sees for a group.
+CASE
+    WHEN paused THEN 'paused'
+    WHEN until>={look_at} THEN iif(token={PARKED},'retrying','running')
+    WHEN due>{look_at} OR {reached_by(group_id)} NOTNULL THEN 'delayed'
+    ELSE 'ready'
+END
+
+-- fragment: groups_page
+-- short: page=p
+-- {x} is the sort key.
+{with_reached(lim.upto>:bounds->>{bounds.first} AND lim.prefix<:bounds->>{bounds.end})}, {listed}
+SELECT s.group_id,page.state,max(s.priority,0),s.depth,s.seq,s.attempts,s.at,s.due,s.token,s.until,{look_at}
+    ,reached.prefix,reached.free_at,s.sleeping
+FROM (
+    SELECT group_id AS id, {x} AS key, {state_of} AS state FROM listed
+    WHERE group_id>=:bounds->>{bounds.first} AND group_id<:bounds->>{bounds.end}
+        AND (:state IS NULL OR state=:state OR state='retrying' AND :state=iif(sleeping,'sleeping','failing'))
+        AND (:after_group IS NULL OR (key,id)>(
+            -- If the caller does not know the key of that group, use its current one.
+            coalesce(:after_key,(SELECT {x} FROM listed WHERE group_id={unwrap(:after_group)}))
+            ,{unwrap(:after_group)}
+        ))
+    ORDER BY key,id LIMIT :count
+) page
+CROSS JOIN listed s ON s.group_id=page.id
+LEFT JOIN reached ON reached.prefix=iif(page.state='delayed' AND s.due<={look_at},{reached_by(page.id)},NULL)
+ORDER BY page.key,page.id
+
+-- name: groups_oldest
+-- Empty groups come last.
+{groups_page(coalesce(seq,9223372036854775807))}
+
+-- name: groups_depth
+{groups_page(-depth)}
+
+-- name: groups_attempts
+{groups_page(-coalesce(attempts,0))}
+
+-- name: groups_name
+{groups_page(0)}
+
+-- name: groups_blocked
+-- Paused and failing groups first, each part by age. The highest bit marks the others. ~(3<<62) is the largest seq.
+{groups_page(((paused OR token={PARKED} AND until>=:now AND NOT sleeping) IS NOT 1)<<62|ifnull(seq,~(3<<62)))}
+
+-- name: group_there
+-- parameters: group
+-- Check that the group before the page exists.
+SELECT count(*) FROM {groups} INDEXED BY {g_key} WHERE group_id={unwrap(:group)}

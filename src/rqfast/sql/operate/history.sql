@@ -1,0 +1,84 @@
+-- The history of handled and deleted messages. Triggers fill it, so a queue without a history pays nothing.
+
+-- fragment: REMOVING
+-- The value of `busy` while an operator deletes messages.
+2
+
+-- operation: keep_history
+keep_history, history_add, history_prune
+
+-- name: keep_history
+-- parameters: _, seconds
+UPDATE {state} SET keep=CAST({unwrap(:seconds)} AS REAL)
+
+-- name: history_add
+-- since: 3
+-- needed if: (SELECT keep FROM {state}) IS NOT NULL
+-- Copy each message that leaves the queue, except dead letters.
+CREATE TRIGGER IF NOT EXISTS {history_add} AFTER DELETE ON {messages}
+WHEN NOT EXISTS(SELECT 1 FROM {dead} d WHERE d.seq=OLD.seq)
+BEGIN
+    INSERT OR REPLACE INTO {history}({fields()},attempts,due,priority,state,token,error,claimed_at,done_at)
+    SELECT {fields(OLD.)},OLD.attempts,OLD.due,g.priority
+        ,iif(s.busy={REMOVING},'deleted','done')
+        ,OLD.locked_by,OLD.error
+        ,iif(OLD.locked_by IS NOT NULL,g.last_claimed_at,NULL)
+        ,s.t
+    FROM {state} s
+    LEFT JOIN {groups} g INDEXED BY {g_key} ON g.group_id=OLD.group_id;
+END
+
+-- name: history_prune
+-- since: 3
+-- needed if: (SELECT keep FROM {state}) IS NOT NULL
+-- Delete the oldest rows when their time is over, some for every 64th message. A trigger on the history itself would
+-- make each copy three times as slow.
+CREATE TRIGGER IF NOT EXISTS {history_prune} AFTER DELETE ON {messages} WHEN OLD.seq%64=0
+BEGIN
+    DELETE FROM {history} WHERE seq IN (
+        SELECT h.seq FROM {history} h INDEXED BY {h_done}
+        WHERE h.done_at<(SELECT t-keep FROM {state})
+        ORDER BY h.done_at,h.seq LIMIT 128
+    );
+END
+
+-- operation: end_history
+history_end, history_prune_end, history_off, history_clear
+
+-- name: history_end
+DROP TRIGGER IF EXISTS {history_add}
+
+-- name: history_prune_end
+DROP TRIGGER IF EXISTS {history_prune}
+
+-- name: history_off
+UPDATE {state} SET keep=NULL
+
+-- name: history_clear
+DELETE FROM {history}
+
+-- fragment: past
+-- A page of the rows {x}, newest first.
+SELECT {fields(h.)},h.attempts,h.due,max(coalesce(h.priority,0),0),h.error
+    ,NULL  -- The history has no steps.
+    ,h.state,h.token,h.claimed_at,h.done_at
+FROM {history} h {x}
+    h.done_at>={look_at}-(SELECT keep FROM {state})  -- Hide rows whose time is over.
+    AND (h.done_at,h.seq)<(:before_time,:before_seq)
+ORDER BY h.done_at DESC,h.seq DESC LIMIT :count
+
+-- name: history_all
+-- parameters: now, before_time, before_seq, count
+{past(INDEXED BY {h_done} WHERE)}
+
+-- name: history_group
+-- parameters: now, before_time, before_seq, count, group
+{past(INDEXED BY {h_group} WHERE h.group_id={unwrap(:group)} AND)}
+
+-- name: history_key
+-- parameters: now, before_time, before_seq, count, key
+{past(INDEXED BY {h_key} WHERE h."key"={unwrap(:key)} AND)}
+
+-- name: history_seq
+-- parameters: now, before_time, before_seq, count, seq
+{past(NOT INDEXED WHERE h.seq={unwrap(:seq)} AND)}

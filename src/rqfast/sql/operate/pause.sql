@@ -1,0 +1,59 @@
+-- Pausing, resuming and releasing.
+--
+-- parameters: lane, groups
+
+-- operation: pause
+pause_group
+
+-- name: pause_group
+-- An empty group gets a row too, so that its later messages are paused.
+INSERT INTO {groups}(group_id,priority,turn,ready_at,paused)
+SELECT j.value,-1,s.fresh,{PAUSED},1  -- Priority -1 means not yet set.
+FROM {state} s CROSS JOIN json_each(:groups) j WHERE 1
+ON CONFLICT(group_id) DO UPDATE SET paused=1, ready_at={PAUSED}, waits_for=NULL
+
+-- operation: resume
+resume_group, pick_group, operate_ready, operate_drain
+
+-- name: resume_group
+UPDATE {groups} INDEXED BY {g_key} SET
+    paused=0,
+    priority=max(priority,0)  -- Replace -1, because legacy publishers do not.
+WHERE group_id IN (SELECT value FROM json_each(:groups))
+
+-- name: pick_group
+UPDATE {lane} SET picked=:groups WHERE lane=:lane
+
+-- operation: pause_queue
+pause_queue
+
+-- name: pause_queue
+-- Stop all claims. Everything else continues.
+UPDATE {state} SET paused=1
+
+-- operation: resume_queue
+resume_queue
+
+-- name: resume_queue
+-- Groups paused on their own stay paused.
+UPDATE {state} SET paused=0
+
+-- operation: release
+release_count, release, operate_ready
+
+-- name: release_count
+UPDATE {lane} SET picked=:groups, done=(
+    SELECT count(*) FROM {messages} m INDEXED BY {m_lock}
+    WHERE m.group_id IN (SELECT value FROM json_each(:groups)) AND m.locked_by IS NOT NULL
+        AND (m.locked_by<>{PARKED} OR m.lock_expiry>={t})  -- Expired leases count, as their holders could still settle.
+        -- Skip the rest of ended runs.
+        AND NOT ({is_run(m)} AND m.locked_by NOT GLOB '*+'||(
+            SELECT g.turn FROM {groups} g INDEXED BY {g_key} WHERE g.group_id=m.group_id
+        ))
+)
+WHERE lane=:lane
+
+-- name: release
+-- Keep attempts, since work had begun.
+UPDATE {messages} INDEXED BY {m_lock} SET locked_by=NULL, lock_expiry=0
+WHERE group_id IN (SELECT value FROM json_each(:groups)) AND locked_by IS NOT NULL

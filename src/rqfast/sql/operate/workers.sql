@@ -1,0 +1,60 @@
+-- The list of live workers. The writes are sent like statements of a user, so their parameters are a plain ?.
+
+-- row: worker
+id, about
+
+-- name: worker_seen
+-- short: worker=j
+INSERT INTO {workers}(id,started_at,seen_at,about)
+SELECT worker->>{worker.id},{t},{t},worker->>{worker.about} FROM (SELECT ? AS worker) WHERE 1
+ON CONFLICT(id) DO UPDATE SET seen_at=excluded.seen_at, about=excluded.about
+
+-- name: worker_left
+-- Delete this worker, and those that ended without a word a day ago.
+DELETE FROM {workers} WHERE id=?->>{worker.id} OR seen_at<{t}-86400
+
+-- name: selections_save
+-- short: worker=j
+-- Runs together with worker_seen.
+INSERT OR REPLACE INTO {selections}(id,seen_at,filters)
+SELECT worker->>{worker.id},{t},worker->>{worker.about} FROM (SELECT ? AS worker)
+
+-- name: selections_drop
+-- Runs after worker_left.
+DELETE FROM {selections} WHERE id NOT IN (SELECT id FROM {workers})
+
+-- fragment: alive
+-- Workers write once a minute.
+w.seen_at>={look_at}-150
+
+-- name: workers
+-- parameters: now
+-- The live workers, in the order of their start.
+SELECT w.id,w.started_at,w.seen_at,w.about FROM {workers} w WHERE {alive} ORDER BY w.started_at,w.id
+
+-- name: selections_live
+-- parameters: now
+-- What the live workers serve. NULL stands for a worker that does not report it.
+SELECT s.filters FROM {workers} w LEFT JOIN {selections} s ON s.id=w.id AND s.seen_at=w.seen_at WHERE {alive}
+
+-- row: selection
+first, end, min_priority
+
+-- name: groups_unserved
+-- parameters: now, names, prefixes, count
+-- short: chosen=c least=p
+-- The first ready groups that no subscription matches, each with the number of all. In :names, the digit of a priority
+-- comes before each name.
+WITH chosen(low,high,least) AS MATERIALIZED (
+    SELECT value->>{selection.first},value->>{selection.end},value->>{selection.min_priority} FROM json_each(:prefixes)
+)
+SELECT g.group_id,count(*) OVER () FROM {groups} g
+WHERE max(g.priority,0)||g.group_id NOT IN (SELECT value FROM json_each(:names))
+    AND NOT EXISTS(SELECT 1 FROM chosen WHERE g.group_id>=low AND g.group_id<high AND max(g.priority,0)>=least)
+    AND {unheld} AND (SELECT k.due {head})<={look_at}
+ORDER BY g.group_id LIMIT :count
+
+-- name: interrupted
+-- parameters: seq
+-- Finds a claimed message if its previous attempt ended without an outcome. Older workers leave only their error.
+SELECT 1 FROM {messages} WHERE seq=:seq AND ifnull(retried<>attempts-1,error IS NULL)

@@ -1,0 +1,104 @@
+"""Internal reads that the web page and the command line share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import orjson
+
+from ..backends.base import Rows
+from ..error_kinds import Summary, kind_of
+from ..group_filter import prefix_upper_bound
+from ..messages import DeadLetter, GroupInfo
+from .admin import NEWEST, group_bounds
+from .sync import Transport
+
+# How many summaries are read at a time, or how many groups are counted.
+PAGE = 2000
+MAX_EXAMPLES = 5
+PRIORITIES = range(5)
+
+
+@dataclass(frozen=True, slots=True)
+class Unserved:
+    """The number of ready groups that no live subscription matches, and the names of the first ones."""
+
+    count: int = 0
+    examples: Sequence[str] = ()
+
+
+class OperatorApi:
+    """The reads that tools for operators need besides the public ones."""
+
+    def __init__(self, transport: Transport[Any]) -> None:
+        self._transport = transport
+        self._admin = transport._admin
+
+    def _rows(self, *read: Any) -> Rows:
+        return self._transport._read(self._admin._query(lambda rows: rows[0], list(read)))
+
+    def group(self, name: str) -> GroupInfo | None:
+        """Return the group with this name, if it has messages or is paused."""
+        found = self._transport.groups(prefix=name, order="name", limit=1)
+        return found[0] if found and found[0].group_id == name else None
+
+    def last_seq(self) -> int:
+        """Return the id of the last published message."""
+        return int(self._rows("seq_given")[0][0])
+
+    def count_messages(self, groups: Sequence[str], up_to: int) -> int:
+        """Count the messages of some groups up to an id."""
+        pages = (_json(groups[start : start + PAGE]) for start in range(0, len(groups), PAGE))
+        return sum(self._rows("stats_up_to", page, up_to)[0][0] for page in pages)
+
+    def count_paused(self) -> int:
+        """Count the messages that wait because their group is paused."""
+        return int(self._rows("stats_paused", self._admin._now())[0][0])
+
+    def summaries(
+        self,
+        group: str | None = None,
+        prefix: str | None = None,
+        kind: str | None = None,
+        before: tuple[float, int] | None = None,
+    ) -> Iterator[Summary]:
+        """Yield all dead letters that match, the newest first. `before` is a time of death and an id."""
+        bounds = group_bounds(group, prefix)
+        while True:
+            page = [Summary(*row) for row in self._rows("dead_summaries", bounds, *(before or NEWEST), PAGE)]
+            yield from (letter for letter in page if kind is None or kind_of(letter) == kind)
+            if len(page) < PAGE:
+                return
+            before = page[-1].died_at, page[-1].seq
+
+    def letters(self, seqs: Iterable[int]) -> list[DeadLetter[Any]]:
+        """Return those of these dead letters that exist, in the same order."""
+        reads: list[list[Any]] = [["find_dead_seq", f"[{seq:d}]", 1] for seq in seqs]
+        return self._transport._read(self._admin._query(self._admin.letters, *reads)) if reads else []
+
+    def dead_version(self) -> tuple[Any, ...]:
+        """Return a value that changes whenever a dead letter comes or goes."""
+        return tuple(self._rows("stats_dead")[0])
+
+    def unserved(self) -> Unserved:
+        """Find ready groups that no live worker would claim. There are none unless all workers report their groups."""
+        now = self._admin._now()
+        reports = {filters for (filters,) in self._rows("selections_live", now)}
+        if not reports or None in reports:
+            return Unserved()
+        names, prefixes = set[str](), set[tuple[str, str, int]]()
+        for groups, prefix, least in (one for report in reports for one in orjson.loads(report)):
+            if groups is not None:
+                names.update(f"{priority}{name}" for name in groups for priority in PRIORITIES[least:])
+            elif prefix or least:
+                prefixes.add((prefix or "", prefix_upper_bound(prefix or ""), least))
+            else:
+                return Unserved()
+        rows = self._rows("groups_unserved", now, _json(names), _json(prefixes), MAX_EXAMPLES)
+        return Unserved(rows[0][1], [row[0] for row in rows]) if rows else Unserved()
+
+
+def _json(values: Iterable[Any]) -> str:
+    return orjson.dumps(list(values)).decode()

@@ -1,0 +1,74 @@
+"""Reads and saves the steps of one delivery."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Any
+
+from .._core import load_json
+from ..errors import InvalidMessage, LeaseLost, OutcomeUnknown, StatementError, Unavailable
+from ..transport.operations import STEP_ADD
+from .delivery import MAX_BACKOFF, MIN_BACKOFF, Delivery, State
+from .effects import StepEffects
+
+log: logging.Logger = logging.getLogger("rqfast.worker")
+
+
+async def saved_results(delivery: Delivery) -> dict[str, Any]:
+    """Return the results that this attempt and earlier ones have saved, by name."""
+    if delivery.saved is None:
+        # Even a first attempt can find some, because a sleep and a stopped worker do not count.
+        steps = await delivery.source.steps(delivery.message)
+        if delivery.saved is None:
+            delivery.saved = {name: step.result for name, step in steps.items()}
+    return delivery.saved
+
+
+async def save_step(delivery: Delivery, step: StepEffects, result: Any) -> None:
+    """Commit the result and the effects of a step, however long that takes. `saved_results` then has the result.
+
+    Raises:
+        TypeError, InvalidMessage: the result or a message of the step can never be saved.
+        LeaseLost: another worker may have the message now.
+    """
+    try:
+        result = await _commit(delivery, step, load_json(delivery.source.encode_step(step.name, result)))
+    except LeaseLost:
+        delivery.lease_lost = True
+        raise
+    except (TypeError, InvalidMessage) as error:
+        delivery.unsavable[step.name] = error
+        raise
+    delivery.unsavable.pop(step.name, None)
+    delivery.steps[step.name] = (await saved_results(delivery))[step.name] = result
+
+
+async def _commit(delivery: Delivery, step: StepEffects, result: Any) -> Any:
+    backoff = MIN_BACKOFF
+    while True:
+        try:
+            return await _try_commit(delivery, step, result)
+        except (Unavailable, OutcomeUnknown) as error:
+            if delivery.state is State.FINISHED:
+                raise
+            log.warning(
+                "could not save step %r of %s, retrying: %s", step.name, delivery, error, extra=delivery.log_fields
+            )
+            await asyncio.sleep(backoff)
+            backoff = min(backoff * 2, MAX_BACKOFF)
+
+
+async def _try_commit(delivery: Delivery, step: StepEffects, result: Any) -> Any:
+    source, message = delivery.source, delivery.message
+    try:
+        await source.save_step(message, step.name, result, step.publish, step.statements)
+    except StatementError as error:
+        if error.statement != STEP_ADD or "UNIQUE" not in error.text:
+            raise
+        # An earlier try, whose outcome was unknown, has committed.
+        saved = (await source.steps(message)).get(step.name)
+        if saved is None:
+            raise LeaseLost(message.seq, message.group_id, "extend") from error
+        return saved.result
+    return result

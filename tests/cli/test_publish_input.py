@@ -1,0 +1,106 @@
+"""`rqfast publish` reads files as they were written, and `--resume` notices when they change."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import rqfast
+from tests.cli.command import call
+
+BIG = 89490200001234567891
+PUBLISH = ["publish", "--url", "q.db", "--create"]
+pytestmark = pytest.mark.usefixtures("folder")
+
+
+def stored(group: str = "ä") -> list[rqfast.StoredMessage[Any]]:
+    with rqfast.connect("q.db") as queue:
+        return queue.peek(group, 100)
+
+
+def orders() -> list[int]:
+    return [message.event["n"] for message in stored()]
+
+
+def rows(*numbers: int) -> str:
+    return "".join(f'{{"g":"ä","n":{number}}}\n' for number in numbers)
+
+
+def resume(text: str, *options: str, encoding: str = "utf-8") -> Any:
+    Path("rows.jsonl").write_bytes(text.encode(encoding))
+    return call(*PUBLISH, "--file", "rows.jsonl", "--group-field", "g", "--resume", "state", *options)
+
+
+def test_a_whole_message_keeps_its_digits() -> None:
+    events = [str(BIG), f'{{"a":[-{BIG},"\\"1.0"]}}', "10.50", "[0.1234567890123456789012,1E5,-0,1e-400]", "9" * 400]
+    lines = "".join(f'{{"delay": 0.0, "event": {event}, "group_id": "ä"}}\n' for event in events)
+    assert call(*PUBLISH, stdin=lines.encode()).ok
+    assert [message.raw for message in stored()] == events
+
+
+def test_big_integers_as_ids_and_in_the_output() -> None:
+    lines = "".join(f'{{"g":{BIG},"n":{BIG + more}}}\n' for more in (0, 1, 0))
+    assert call(*PUBLISH, "--group-field", "g", "--dedup-field", "n", stdin=lines.encode()).ok
+    assert [message.event["n"] for message in stored(str(BIG))] == [BIG, BIG + 1]
+    with rqfast.connect("q.db") as queue:
+        queue.save_step(queue.claim_many(limit=1)[0], "sim", BIG + 2)
+    shown = call("peek", str(BIG), "--url", "q.db", "--json", "--payload").ok.out
+    assert str(BIG + 1) in shown and f'"result":{BIG + 2}' in shown
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_files_from_windows(encoding: str) -> None:
+    text = "\ufeff" + rows(1, 2).replace("\n", "\r\n")
+    assert resume(text + "\x1a", encoding=encoding).ok
+    assert resume(text + "\ufeff" + rows(3), encoding=encoding).ok
+    assert orders() == [1, 2, 3]
+
+
+@pytest.mark.parametrize(
+    ("text", "encoding", "cause"),
+    [
+        ('{"g":"ä","n":NaN}', "utf-8", "has no NaN"),
+        (rows(1), "cp1252", "not in UTF-8"),
+        ('{\n"g": "a"\n', "utf-8", "is incomplete"),
+    ],
+)
+def test_an_unreadable_file_names_the_cause(text: str, encoding: str, cause: str) -> None:
+    ran = resume(text, encoding=encoding)
+    assert ran.status == 1 and cause in ran.err and orders() == []
+
+
+@pytest.mark.parametrize("changed", [(), (1, 6), (1, 6, 3), (1, 3, 2), (1, 2, 6, 3, 4)], ids=str)
+def test_a_rewritten_file_is_refused(changed: tuple[int, ...]) -> None:
+    assert resume(rows(1, 2, 3).rstrip()).ok
+    ran = resume(rows(*changed))
+    assert ran.status == 1 and "is not the file that state belongs to" in ran.err
+    assert resume(rows(1, 2, 3, 4)).ok.err == ""
+    assert orders() == [1, 2, 3, 4]
+
+
+def test_lines_that_were_sent_but_not_confirmed_cannot_change() -> None:
+    assert resume(rows(1)).ok
+    with closing(sqlite3.connect("q.db")) as database:
+        database.execute("CREATE TRIGGER broken BEFORE INSERT ON messages BEGIN SELECT raise(ABORT,'no'); END")
+        assert resume(rows(1, 2, 3, 4, 5)).status != 0
+        database.execute("DROP TRIGGER broken")
+    assert "first 5 lines have changed" in resume(rows(1, 2, 3, 4, 9)).err
+    assert resume(rows(1, 2, 3, 4, 5, 6), "--rate", "11").ok
+    assert resume(rows(1, 2, 3, 4, 5, 6, 7)).ok
+    assert orders() == [1, 2, 3, 4, 5, 6, 7]
+
+
+def test_the_progress_file_of_an_older_version() -> None:
+    assert resume(rows(1, 2, 3)).ok
+    saved = json.loads(Path("state").read_bytes())
+    Path("state").write_text(json.dumps({key: saved[key] for key in ("source", "run", "lines", "published", "first")}))
+    assert "fewer than 3 lines" in resume(rows(1, 6)).err
+    ran = resume(rows(1, 2, 3, 4))
+    assert ran.status == 0 and "older version" in ran.err
+    assert "have changed" in resume(rows(1, 6, 3, 4)).err
+    assert orders() == [1, 2, 3, 4]

@@ -1,0 +1,38 @@
+"""The pages for contributors name only files and code that exist, and their SQL example is right."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from rqfast.sql.loader import SqlFiles, read_files
+from tests.docs.pages import ROOT, read
+
+PAGES = ("CONTRIBUTING.md", "docs/design.md")
+SUFFIXES = (".py", ".pyi", ".pyx", ".pxi", ".sql")
+SOURCES = [path for top in ("src", "tests", "bench") for path in (ROOT / top).rglob("*") if path.suffix in SUFFIXES]
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_each_file_exists(page: str) -> None:
+    paths = {*SOURCES, *(path.parent for path in SOURCES)}
+    names = [name for name in re.findall(r"`(\w[\w/*.]*)`", read(page)) if name.endswith((*SUFFIXES, "/"))]
+    assert names
+    assert [name for name in names if not any(path.match(name) for path in paths)] == []
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_each_name_is_in_the_code(page: str) -> None:
+    files = [*SOURCES, ROOT / "Makefile", ROOT / ".ci/run", ROOT / ".github/workflows/release.yml"]
+    code = "\n".join(path.read_text(encoding="utf-8") for path in files)
+    assert set(re.findall(r"`(\w+)`", read(page))) - set(re.findall(r"\w+", code)) == set()
+    for owner, member in re.findall(r"`([A-Z][a-z]\w+)\.(\w+)`", read(page)):
+        bodies = "".join(re.findall(rf"class {owner}\b.*\n(?:(?: .*)?\n)+", code))
+        assert re.search(rf"def {member}\(|\b{member}:", bodies), f"{owner}.{member}"
+
+
+def test_the_sql_example_is_sent_as_shown() -> None:
+    written, sent = re.findall(r"```sql\n(.*?)\n```", read("CONTRIBUTING.md"), re.DOTALL)
+    (text,) = SqlFiles(read_files() | {"example.sql": written}).templates("example.sql").values()
+    assert text.format(state='"rqfast_state"') == sent

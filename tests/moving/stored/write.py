@@ -1,0 +1,99 @@
+"""Write a database with every kind of state that the installed rqfast knows, for `test_stored.py`.
+
+    python tests/moving/stored/write.py tests/moving/stored/version-4.db.gz
+
+Add a file for each released version of the tables, and never write one again. The commits that wrote them:
+1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import sqlite3
+import sys
+import tempfile
+from contextlib import closing
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import rqfast
+
+WRITTEN_AT = 1_800_000_000.0
+HOUR = 3600
+QUEUES = (None, "orders")
+HEADERS: dict[str, Any] = {"city": "Zürich", "count": 3, "urgent": False}
+EVENT = {"text": 'it\'s "quoted" ✓', "numbers": [2**62, -0.25], "nothing": None}
+
+
+def fill(queue: Any) -> None:
+    """Each group is named after its state. Those that can be claimed come last."""
+    key = {"key": "invoice-1"} if hasattr(queue, "find") else {}
+
+    def lease_of(group: str, count: int) -> Any:
+        for number in range(count):
+            queue.publish(group, number, headers=HEADERS, dedup_id=f"{group}-{number}", **key)
+        return queue.claim("writer", HOUR)
+
+    if hasattr(queue, "keep_history"):
+        queue.keep_history(100 * HOUR)
+    queue.ack(lease_of("handled", 1))
+    running, dying = lease_of("running", 2), lease_of("dead", 1)
+    if hasattr(queue, "save_step"):
+        for lease in (running, dying):
+            queue.save_step(lease, "paid", {"cents": 250}, HOUR)
+    queue.dead_letter(dying, "no such customer")
+    queue.nack(lease_of("retrying", 2), HOUR)
+    queue.defer(lease_of("deferred", 1), HOUR)
+    queue.publish_many([("in a run", number) for number in range(3)])
+    queue.claim_run("writer", HOUR, 2)
+    if hasattr(queue, "limit"):
+        queue.limit("limited/", running=1)
+        queue.limit("rated", rate=(1, HOUR))
+        lease_of("limited/running", 1)
+        queue.ack(lease_of("rated", 2))
+        assert lease_of("limited/waiting", 1) is None and queue.claim() is None
+        queue.schedule("report", timedelta(hours=2), "scheduled", 0)
+        queue.schedule("paused", "* * * * *", "not scheduled", 0)
+        queue.pause_schedule("paused")
+        queue.publish("expiring", 0, delay=HOUR, expires=HOUR / 2)
+    queue.publish("delayed", 0, delay=HOUR)
+    queue.pause("paused")
+    queue.publish("paused", 0)
+    queue.publish_many([rqfast.Message("ranked", rank, rank=rank) for rank in (2, -1)])
+    queue.publish("urgent", EVENT, 3, headers=HEADERS)
+    queue.publish("lease", [running.seq, running.group_id, running.event, running.token])
+
+
+async def pause_a_subscription(path: Path) -> None:
+    worker = rqfast.Worker(str(path), clock=lambda: WRITTEN_AT)
+    worker.subscriber(group="mail", name="mail")(lambda event: None)
+    serving = asyncio.ensure_future(worker.serve())
+    await worker.started()
+    await worker.pause("mail")
+    worker.stop()
+    await serving
+
+
+def write(target: Path) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder, "queue.db")
+        with closing(sqlite3.connect(path)) as db:
+            # With this table of the legacy client, the default queue gets the triggers for legacy workers.
+            db.execute(
+                "CREATE TABLE messages(seq INTEGER PRIMARY KEY AUTOINCREMENT, group_id TEXT NOT NULL, "
+                "event TEXT NOT NULL, locked_by TEXT, lock_expiry REAL)"
+            )
+        asyncio.run(pause_a_subscription(path))
+        for name in QUEUES:
+            with rqfast.connect(path, queue=name, clock=lambda: WRITTEN_AT) as queue:
+                fill(queue)
+                queue.pause()
+        with closing(sqlite3.connect(path)) as db:
+            db.execute("VACUUM")
+        target.write_bytes(gzip.compress(path.read_bytes(), mtime=0))
+
+
+if __name__ == "__main__":
+    write(Path(sys.argv[1]))

@@ -1,0 +1,150 @@
+"""A database of each released version opens whole. `stored/write.py` shows what is in them."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import rqfast
+from rqfast.sql.migrations import SCHEMA_VERSION
+from tests.cli.command import call
+from tests.cluster import Cluster
+from tests.moving.stored import unpack
+from tests.moving.stored.write import EVENT, HEADERS, HOUR, QUEUES, WRITTEN_AT
+
+pytestmark = pytest.mark.parametrize("version", range(1, SCHEMA_VERSION + 1))
+
+
+@pytest.fixture
+def file(version: int, tmp_path: Path) -> str:
+    return str(unpack(version, tmp_path))
+
+
+def sql(file: str, text: str) -> list[Any]:
+    with closing(sqlite3.connect(file, isolation_level=None)) as db:
+        return db.execute(text).fetchall()
+
+
+def dump(file: str) -> list[str]:
+    with closing(sqlite3.connect(file)) as db:
+        return list(db.iterdump())
+
+
+def drain(queue: rqfast.Transport[Any]) -> dict[str, list[tuple[Any, int]]]:
+    """Handle all that can be claimed. Return the events of each group with their attempts."""
+    handled: dict[str, list[tuple[Any, int]]] = {}
+    # A claim that finds nothing may start a timer, or let groups under a limit continue.
+    while lease := queue.claim() or queue.claim():
+        handled.setdefault(lease.group_id, []).append((lease.event, lease.attempts))
+        queue.ack(lease)
+    return handled
+
+
+def check_contents(queue: rqfast.Transport[Any], version: int) -> None:
+    assert queue.stats().queue_paused and queue.claim() is None
+    assert queue.publish("handled", 0, dedup_id="handled-0") == 1
+    [dead] = queue.dead_letters()
+    assert (dead.group_id, dead.reason, dead.headers) == ("dead", "no such customer", HEADERS)
+    assert dead.key == queue.peek("running")[0].key == ("invoice-1" if version >= 2 else None)
+    if version >= 3:
+        assert {one.group_id for one in queue.history()} == ({"handled", "rated"} if version >= 4 else {"handled"})
+    assert queue.redrive() == 1
+    if version >= 4:
+        assert [limit.prefix for limit in queue.limits()] == ["limited/", "rated"]
+        assert {one.name: one.paused for one in queue.schedules()} == {"paused": True, "report": False}
+        for group in ("running", "dead"):
+            assert queue.peek(group)[0].steps["paid"].result == {"cents": 250}
+
+
+def open_and_drain(url: str, name: str | None, version: int) -> None:
+    now = WRITTEN_AT
+    with rqfast.connect(url, queue=name, create=False, clock=lambda: now) as queue:
+        check_contents(queue, version)
+        queue.resume()
+        urgent = queue.claim(min_priority=3)
+        assert urgent is not None and (urgent.event, urgent.headers) == (EVENT, HEADERS)
+        queue.ack(urgent)
+        handled = drain(queue)
+        [(lease, _)] = handled.pop("lease")
+        assert handled == {"ranked": [(-1, 1), (2, 1)], "dead": [(0, 1)]}
+        queue.ack(rqfast.Lease(*lease))
+        queue.resume("paused")
+        assert drain(queue) == {"running": [(1, 1)], "paused": [(0, 1)]}
+
+        now += 2 * HOUR + 1
+        later = {
+            "retrying": [(0, 2), (1, 1)],
+            "deferred": [(0, 2)],
+            "in a run": [(0, 2), (1, 2), (2, 1)],
+            "delayed": [(0, 1)],
+        }
+        if version >= 4:
+            later |= {
+                "limited/running": [(0, 2)],
+                "limited/waiting": [(0, 1)],
+                "rated": [(1, 1)],
+                "scheduled": [(0, 1)],
+            }
+        assert drain(queue) == later
+        assert [one.group_id for one in queue.dead_letters()] == (["expiring"] if version >= 4 else [])
+        assert queue.stats().messages == 0
+        assert len(queue.history("retrying")) == (2 if version >= 3 else 0)
+
+
+def test_a_file_is_opened_and_drained(file: str, version: int) -> None:
+    assert sql(file, "SELECT DISTINCT version FROM rqfast_schema") == [(version,)]
+    for name in QUEUES:
+        open_and_drain(file, name, version)
+    assert sql(file, "SELECT * FROM rqfast_paused") == [("mail",)]
+    assert call("verify", "--url", file).ok
+
+
+@pytest.mark.cluster("one node")
+def test_a_server_is_checked_opened_and_drained(file: str, version: int) -> None:
+    with Cluster(1) as cluster:
+        status, body = cluster.nodes[0].request("POST", "/db/load", Path(file).read_bytes())
+        assert status == 200, body
+        assert call("verify", "--url", cluster.url).ok
+        if version < 4:
+            assert [queue["messages"] for queue in call("queues", "--url", cluster.url, "--json").ok.json] == [14, 14]
+        assert cluster.query("SELECT DISTINCT version FROM rqfast_schema") == [(version,)]
+        for name in QUEUES:
+            open_and_drain(cluster.url, name, version)
+        assert call("verify", "--url", cluster.url).ok
+
+
+@pytest.mark.parametrize("command", ["verify", "verify --repair", "schema check", "schema check -q orders"])
+def test_sound_tables_pass_the_checks_and_stay_as_they_are(file: str, command: str) -> None:
+    before = dump(file)
+    assert call(*command.split(), "--url", file).ok
+    assert dump(file) == before
+
+
+def test_damage_is_repaired_without_an_upgrade(file: str) -> None:
+    before = dump(file)
+    sql(file, "DROP INDEX rqfast_g_pri")
+    sql(file, "UPDATE groups SET ready_at=4e9 WHERE group_id='ranked'")
+    assert call("schema", "check", "--url", file).status == 1
+    [report] = call("verify", "--url", file, "--json").json
+    assert [found["subject"] for found in report["findings"]] == ["rqfast_g_pri", "ranked"]
+    assert call("verify", "--repair", "--url", file).ok
+    assert sorted(dump(file)) == sorted(before)
+
+
+def test_counting_messages_leaves_the_version_and_gives_the_same_figures(file: str, version: int) -> None:
+    def counted() -> list[dict[str, Any]]:
+        found = call("queues", "--url", file, "--json").ok.json + call("stats", "--url", file, "--json").ok.json
+        return [{key: value is None if key.endswith("_age") else value for key, value in one.items()} for one in found]
+
+    # Whatever the date is, the default queue has groups in every state. The other one stays paused.
+    sql(file, "UPDATE rqfast_state SET paused=0")
+    sql(file, f"UPDATE messages SET lock_expiry=lock_expiry*2, due=iif(due>{WRITTEN_AT + 60},due*2,due)")
+    before = counted()
+    assert all(before[0][state] for state in ("ready", "running", "retrying", "delayed", "paused", "dead")), before
+    assert sql(file, "SELECT DISTINCT version FROM rqfast_schema") == [(version,)]
+    assert call("schema", "upgrade", "--url", file).ok
+    assert counted() == before

@@ -1,0 +1,1 @@
+"""Programs that were written for an earlier release keep working."""

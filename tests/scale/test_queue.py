@@ -1,0 +1,134 @@
+"""A call needs as many steps of SQLite in a large queue as in a small one, whatever its backlog looks like.
+
+`shapes.py` has the backlogs, and `calls.py` the calls. Each call is counted with all its requests.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from rqfast import Message, connect
+from rqfast._core import for_prefix
+from rqfast.sql import Statements
+from rqfast.testing import Clock
+
+from .calls import CALLS, from_another_queue
+from .meter import Meter, Statistics, Work, growth, statistics_of
+from .shapes import NEVER, SHAPES, SOON, Queue, mixed
+
+# Some statements handle a few hundred groups at a time. The small queue has enough for all counted calls.
+SMALL, LARGE = 2500, 6000
+STATEMENTS = Statements(None)
+NAMES = {text: name for name, text in (STATEMENTS.operate | STATEMENTS.queue).items()}
+# Statements that use the index of a prefix contain its length.
+NAMES |= {for_prefix(text, '["a/"]'): name for name, text in STATEMENTS.queue.items()}
+
+# The next statements are known to grow. docs/guarantees.md says when they matter.
+# These read all leased and parked messages. They do so only after a lost reply, or after a minute without a write.
+READ_LOCKED = {"claim_read", "run_read", "other_time"}
+MANY_LOCKED = {"running", "just expired", "retrying", "retrying under a limit", "many full limits"}
+# SQLite scans a joined table if the statistics show one row, until a client removes them.
+JOIN_MESSAGES = {"dead_insert", "settle_apply", "run_ack_verdict"}
+
+
+def name_of(text: str) -> str:
+    return NAMES.get(text, text[:200])
+
+
+class Queues:
+    """Builds queues in a folder, and counts the work of calls on them."""
+
+    def __init__(self, folder: Path, patch: pytest.MonkeyPatch) -> None:
+        self._folder = folder
+        self._meter = Meter(patch)
+        self._clock = Clock()
+        # Some upkeep runs once a second. With this clock, the same calls do it, however fast the machine is.
+        self._monotonic = Clock(time.monotonic())
+        patch.setattr(time, "monotonic", self._monotonic)
+
+    def _open(self, path: Path, name: str | None = None) -> Queue:
+        return connect(path, queue=name, clock=self._clock, synchronous="OFF", hub=False, dedup_window=NEVER)
+
+    def _build(self, shape: str, size: int) -> Path:
+        path = self._folder / f"{shape}-{size}.db"
+        if not path.exists():
+            self._clock = Clock()
+            with self._open(path) as queue:
+                SHAPES[shape](queue, size)
+                later = [Message(f"b/later/{n}", n, delay=NEVER) for n in range(250)]
+                queue.publish_many(later, atomic=True, with_statements=[["CREATE TABLE orders(number)"]])
+        return path
+
+    def statistics(self, size: int) -> Statistics:
+        """Return what ANALYZE finds in a queue with about `size` groups."""
+        path = self._folder / "analyzed.db"
+        with self._open(path) as queue:
+            mixed(queue, size)
+        return statistics_of(path)
+
+    @contextmanager
+    def _counted(self, kind: str, name: str) -> Iterator[None]:
+        self._clock.advance(2)
+        if name in ("poll", "claim"):
+            self._monotonic.advance(2)
+        with self._meter.call(f"{kind}: {name}"):
+            yield
+
+    def work(self, shape: str, size: int, statistics: Statistics) -> Work:
+        """Count all calls on a copy of the queue."""
+        self._meter.work = {}
+        # A backlog becomes due only once, so each kind of call then needs its own copy.
+        for kinds in [[kind] for kind in CALLS] if shape.startswith("just") else [list(CALLS)]:
+            path = shutil.copyfile(self._build(shape, size), self._folder / "copy.db")
+            self._clock = Clock()
+            with self._open(path) as queue:
+                self._meter.mislead(statistics)
+                for kind in kinds:
+                    # The first pass may do work that is needed once, such as creating an index.
+                    CALLS[kind](queue, partial(self._counted, kind))
+                    self._clock.advance(SOON)
+                    CALLS[kind](queue, partial(self._counted, kind))
+        with self._open(path, "other") as other:
+            self._clock.advance(SOON)
+            from_another_queue(other, partial(self._counted, "another queue"))
+        return self._meter.work
+
+
+@pytest.fixture
+def queues(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Queues:
+    return Queues(tmp_path, monkeypatch)
+
+
+@pytest.mark.normal_run(
+    *(f"{shape}-3" for shape in SHAPES), "ready-0", "paused-1", "line of all groups-0", "delayed-50"
+)
+@pytest.mark.parametrize("analyzed_at", [0, 1, 3, 50])
+@pytest.mark.parametrize("shape", SHAPES)
+def test_the_work_of_a_request_does_not_grow_with_the_queue(queues: Queues, shape: str, analyzed_at: int) -> None:
+    statistics = queues.statistics(analyzed_at) if analyzed_at else []
+    small, large = (queues.work(shape, size, statistics) for size in (SMALL, LARGE))
+    known = (READ_LOCKED if shape in MANY_LOCKED else set()) | (JOIN_MESSAGES if analyzed_at == 1 else set())
+    for steps in (*small.values(), *large.values()):
+        for name in known:
+            del steps[STATEMENTS.queue[name]]
+    grown = growth(small, large, LARGE - SMALL, name_of)
+    assert not grown, "\n".join(f"{call}: {steps}" for call, steps in grown.items())
+
+
+def test_every_statement_is_counted(queues: Queues) -> None:
+    """A new statement needs a call in `calls.py` that runs it."""
+    missing = {name for name, text in STATEMENTS.queue.items() if not text.startswith(("CREATE ", "DROP "))}
+    # These run when a transport opens, and when it creates an index.
+    missing -= {"lane_open", "lane_prune", "prefix_guard"}
+    for shape in reversed(SHAPES):
+        missing -= {name_of(text) for steps in queues.work(shape, SMALL, []).values() for text in steps}
+        if not missing:
+            break
+    assert not missing, sorted(missing)

@@ -1,0 +1,260 @@
+"""One bad message harms only itself, and nothing spins."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from contextlib import suppress
+
+import pytest
+
+from rqfast import ConfigError, Inbox, Retry, Worker
+from rqfast.worker import attempt, heartbeat, suspects
+from tests.subscriptions.place import SECONDS, run, serving, until
+from tests.subscriptions.table import DDL, ROLES, Table, take
+from tests.subscriptions.test_step_constructs import kit
+
+
+@pytest.mark.parametrize(
+    "roles",
+    [None, {}, {"attempt": None}, {"fifo_group": None, "exclusive_group": "target", "retry_at": None}],
+    ids=["queue", "table", "no attempts", "exclusive"],
+)
+def test_failures_slow_down_by_default(roles):
+    worker, source = Worker(), None
+    if roles is not None:
+        source = Inbox.describe("jobs", **{name: one for name, one in (ROLES | roles).items() if one}).group("a")
+        worker.on_startup(lambda db: db.execute(DDL.format(table="jobs")))
+
+    with kit(lambda event: 1 / 0, worker, source=source) as test:
+        test.publish(source or "a", 1)
+        assert len(test.handled) == 10
+        while len(test.handled) < 18:
+            test.advance(30)
+        delays = [one.delay for one in test.settled]
+        assert delays[:9] == [0] * 9 and 0 < delays[9] < delays[10] < delays[14] < delays[17] <= 30
+
+
+def test_an_explicit_retry_is_immediate_and_ends_a_row_of_failures():
+    async def handle(event, ctx):
+        assert ctx.attempt % 9 == 0 or ctx.attempt > 27
+        return Retry() if ctx.attempt < 40 else None
+
+    with kit(handle) as test:
+        test.publish("a", 1)
+        assert test.counts.acked == 1
+
+
+@pytest.mark.parametrize("fails", [False, True])
+@pytest.mark.parametrize("options", [{}, {"run": 5}, {"prefetch": 5}], ids=str)
+def test_a_stray_cancellation_changes_no_outcome(fails, options):
+    tasks = []
+
+    def cancel(*_):
+        tasks.append(asyncio.current_task())
+        tasks[-1].cancel()
+
+    async def handle(event):
+        for task in tasks:
+            task.cancel()
+        await asyncio.sleep(0)
+        cancel()
+        assert not fails
+
+    with kit(handle, max_attempts=3, dead_letter=True, concurrency=1, on_error=cancel, **options) as test:
+        test.publish("a", 1)
+        test.publish("a", 2)
+        test.assert_handled(attempts=[1, 2, 3] * 2 if fails else [1, 1])
+
+
+@pytest.mark.parametrize("options", [{}, {"max_attempts": 2, "dead_letter": True}], ids=["no cap", "cap"])
+def test_a_message_does_not_fail_its_batch_forever(options):
+    async def handle(numbers: list[int]):
+        assert 3 not in numbers
+
+    with kit(handle, batch=10, **options) as test:
+        test.transport.publish_many([(f"g{n}", n) for n in range(10)])
+        test.idle()
+        assert test.counts.acked == 9
+
+
+# -- timeout= ---------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("hangs_in", ["handler", "step", "abandoned step", "cleanup", "suppress"])
+def test_a_timeout_is_a_failure(embedded_place, hangs_in, monkeypatch):
+    monkeypatch.setattr(attempt, "CLEANUP_SECONDS", 0.02)
+    worker, hang = embedded_place.worker(), asyncio.Event().wait
+
+    @worker.subscriber(timeout=0.03, max_attempts=2, dead_letter=True, prefetch=2)
+    async def handle(event, ctx):
+        if hangs_in == "step":
+            await ctx.step("hang", hang)
+        if hangs_in == "abandoned step":
+            await asyncio.gather(ctx.step("hang", hang), ctx.step("fail", int, "x"))
+        with suppress(() if hangs_in == "handler" else asyncio.CancelledError):
+            await hang()
+        if hangs_in == "cleanup":
+            await hang()
+
+    async def scenario():
+        async with serving(worker):
+            await worker.publish("a", 1)
+            await until(lambda: worker.counts.dead, "the dead letter")
+            [dead] = await worker.transport.dead_letters()
+        assert (dead.attempts, dead.error) == (2, "TimeoutError: the handler did not end within its timeout of 0.03 s")
+
+    run(scenario())
+
+
+def test_a_timeout_follows_the_clock_of_a_test():
+    started = threading.Event()
+
+    async def handle(event):
+        started.set()
+        await asyncio.Event().wait()
+
+    with pytest.raises(ConfigError, match="timeout"):
+        kit(handle, timeout=0)
+    with kit(handle, timeout=100, backoff=500) as test:
+        test.transport.publish("a", 1)
+        assert started.wait(SECONDS)
+        test.advance(99)
+        assert test.counts.failed == 0
+        test.advance(2)
+        assert isinstance(test.handled[0].outcome, TimeoutError)
+
+
+def test_an_overdue_function_is_reported_and_keeps_its_group(place, caplog, monkeypatch):
+    monkeypatch.setattr(heartbeat, "CHECK_INTERVAL", 0.02)
+    worker, may_end, seen = place.worker(), threading.Event(), []
+    text = "handle: message 1 of 'a' (attempt 1) has run for more than 0.05 s"
+
+    @worker.subscriber(timeout=0.05)
+    def handle(number):
+        seen.append(number)
+        assert number > 1 or may_end.wait(SECONDS)
+
+    async def reports(*texts):
+        return [(one.overdue, len(one.serves)) for one in await worker.transport.workers()] == [(list(texts), 1)]
+
+    async def scenario():
+        async with serving(worker):
+            await worker.transport.publish_many([("a", 1), ("a", 2)])
+            await until(lambda: reports(text), "the report")
+            await worker.publish("b", 3)
+            await until(lambda: worker.counts.acked, "the other group")
+            may_end.set()
+            await until(lambda: worker.counts.acked == 3 and reports(), "the end of the report")
+
+    run(scenario())
+    assert seen == [1, 3, 2] and caplog.text.count(text) == 1
+
+
+# -- after a crash ----------------------------------------------------------------------------------------
+
+GROUPS = [f"{kind}/{n}" for kind in "ab" for n in range(3)]
+
+
+async def claim_and_crash(queue):
+    await queue.publish_many([(group, 1) for group in GROUPS])
+    for lease in await queue.claim_many(limit=len(GROUPS)):
+        await queue.release(lease.group_id)
+
+
+@pytest.mark.parametrize("options", [{}, {"run": 5}, {"prefetch": 20, "concurrency": 1}, {"batch": 2}], ids=str)
+def test_a_suspect_is_the_only_claimed_message(place, options, monkeypatch):
+    monkeypatch.setattr(suspects, "MIN_HOLD", SECONDS)
+    monkeypatch.setattr(suspects, "MAX_HOLD", SECONDS)
+    worker, held = place.worker(), []
+
+    async def handle(event):
+        held.append(len(place.held()))
+
+    async def handle_batch(events: list[int]):
+        await handle(events)
+
+    for kind in "ab":
+        declare = worker.subscriber(prefix=kind, name=kind, max_attempts=2, dead_letter=True, **options)
+        declare(handle_batch if "batch" in options else handle)
+
+    async def scenario():
+        async with place.connect() as queue:
+            await claim_and_crash(queue)
+        async with serving(worker):
+            await until(lambda: worker.counts.handled == len(GROUPS), "all messages")
+
+    run(scenario())
+    assert held == [1] * len(GROUPS)
+
+
+def test_a_slow_suspect_delays_only_other_suspects(embedded_place, monkeypatch):
+    monkeypatch.setattr(suspects, "MIN_HOLD", 0.02)
+    monkeypatch.setattr(suspects, "MAX_HOLD", 0.05)
+    worker, may_end, attempts = embedded_place.worker(), asyncio.Event(), []
+
+    @worker.subscriber()
+    async def handle(event, ctx):
+        attempts.append(ctx.attempt)
+        if ctx.group == "new":
+            may_end.set()
+        await may_end.wait()
+
+    async def scenario():
+        async with embedded_place.connect() as queue:
+            await claim_and_crash(queue)
+        async with serving(worker):
+            await until(lambda: attempts, "the first suspect")
+            await worker.publish("new", 1, delay=0.1)
+            await until(lambda: worker.counts.acked == 7, "all messages")
+
+    run(scenario())
+    assert attempts == [2, 1, 2, 2, 2, 2, 2]
+
+
+def test_messages_that_another_worker_retried_run_together(place):
+    worker, everyone = place.worker(), asyncio.Barrier(len(GROUPS))
+
+    @worker.subscriber()
+    async def handle(event):
+        await everyone.wait()
+
+    async def scenario():
+        async with place.connect() as queue:
+            await claim_and_crash(queue)
+            await queue.nack_many(await queue.claim_many(limit=len(GROUPS)))
+        async with serving(worker):
+            await until(lambda: worker.counts.acked == len(GROUPS), "all messages")
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("crashed", [False, True])
+@pytest.mark.parametrize("token", ["token", None])
+def test_rows_are_kept_apart_after_a_crash_only(place, token, crashed):
+    table = Table(place.engine, place.database)
+    table.queue = place.queue
+    table.make()
+    table.add(*GROUPS, payload="1")
+    worker, inbox, everyone = place.worker(), table.box(token=token), asyncio.Barrier(len(GROUPS))
+    running, seen = set(), []
+
+    @worker.subscriber(inbox)
+    async def handle(event, ctx):
+        running.add(ctx.id)
+        seen.append((len(running), ctx.attempt))
+        await (asyncio.sleep(0.01) if crashed else everyone.wait())
+        running.remove(ctx.id)
+
+    async def scenario():
+        async with table.feed(inbox) as other:
+            for row in await take(other, len(GROUPS)):
+                await (other.extend([row], 0.001) if crashed else other.nack(row, 0.001))
+        async with serving(worker):
+            await until(lambda: worker.counts.acked == len(GROUPS), "all rows")
+
+    try:
+        run(scenario())
+    finally:
+        place.execute(f"DROP TABLE {table.name}")
+    assert seen == [(1 if crashed else n + 1, 2) for n in range(len(GROUPS))]

@@ -1,0 +1,205 @@
+"""An event reaches a handler that is annotated with its type."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, make_dataclass
+from datetime import date, time, timedelta
+from decimal import Decimal
+from typing import Annotated, Literal, NewType, NotRequired, TypedDict
+from uuid import UUID
+
+import pydantic
+import pytest
+from pydantic import BaseModel, Field
+
+import rqfast
+from rqfast.testing import TestWorker
+
+ID, DAY = UUID(int=7), date(2026, 1, 2)
+UserId = NewType("UserId", UUID)
+
+
+class Order(BaseModel, strict=True, extra="forbid"):
+    order_id: int = Field(0, alias="orderId")
+    day: date = DAY
+
+
+class Basket(BaseModel):
+    all_orders: list[Order] = Field(validation_alias="allOrders")
+
+
+class Crossed(BaseModel):
+    id: int = Field(alias="_id")
+    external: int = Field(alias="id")
+
+
+class Computed(BaseModel, extra="forbid", serialize_by_alias=True):
+    net: int = Field(serialization_alias="Net")
+
+    @pydantic.computed_field
+    def gross(self) -> int:
+        return self.net * 2
+
+
+class Initialized(Order, strict=False):
+    def __init__(self, **fields):
+        super().__init__(**fields)
+
+
+class Wrapped(Order, strict=False):
+    @pydantic.model_validator(mode="wrap")
+    @classmethod
+    def check(cls, value, handler):
+        return handler(value)
+
+
+@pydantic.dataclasses.dataclass
+class Checked:
+    order_id: int = Field(alias="orderId")
+
+
+@dataclass
+class Price:
+    amount: Decimal
+    weight: float = 0.5
+
+
+@dataclass
+class Tree:
+    user: UserId
+    pair: tuple[int, time, Price]
+    orders: dict[str, Order]
+    children: "Sequence[Tree]"
+
+
+LEAF = Tree(UserId(ID), (2**70, time(8, 30), Price(Decimal("10.50"))), {"a": Order(orderId=1)}, [])
+
+
+def delivered(event, kind):
+    worker, found = rqfast.Worker(":memory:"), []
+
+    @worker.subscriber(max_attempts=1, dead_letter=True)
+    def handle(message: kind):
+        found.append(message)
+
+    with TestWorker(worker) as test:
+        test.publish("g", event)
+    return found
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        Order(orderId=1),
+        Basket(allOrders=[Order(orderId=1)]),
+        Crossed(_id=1, id=2),
+        Computed(net=2),
+        Initialized(orderId=1),
+        Wrapped(orderId=1),
+        Checked(orderId=1),
+        Tree(LEAF.user, LEAF.pair, {}, [LEAF]),
+        ID,
+        Decimal("0.10"),
+    ],
+    ids=lambda event: type(event).__name__,
+)
+def test_an_event_arrives_as_it_was(event):
+    assert repr(delivered(event, type(event))) == repr([event])
+
+
+def test_json_of_other_programs():
+    assert delivered({"orderId": 1}, Order) == delivered({"order_id": 1}, Order) == [Order(orderId=1)]
+    assert delivered({"_id": 1, "id": 2}, Crossed) == [Crossed(_id=1, id=2)]
+    [price] = delivered(b'{"amount": 12345678901234567.10, "weight": 0.1}', Price)
+    assert (str(price.amount), price.weight) == ("12345678901234567.10", 0.1)
+    assert delivered({"amount": "much"}, Price) == delivered(7, UUID) == []
+
+
+def test_the_stored_form():
+    assert delivered([Decimal("1.10"), Order(orderId=1)], bytes) == [b'["1.10",{"order_id":1,"day":"2026-01-02"}]']
+
+
+def test_numpy():
+    numpy = pytest.importorskip("numpy")
+    event = [numpy.int64(2**62 + 1), numpy.float32(0.1), numpy.float64("nan"), numpy.True_, numpy.eye(2, dtype=int).T]
+    assert delivered(event, bytes) == [b"[4611686018427387905,0.1,null,true,[[1,0],[0,1]]]"]
+    with pytest.raises(TypeError, match="timedelta64"):
+        delivered(numpy.timedelta64(1, "ns"), bytes)
+
+
+def test_msgspec():
+    kind = pytest.importorskip("msgspec").defstruct("Item", [("item_id", UUID)], rename="camel")
+    assert delivered(kind(ID), kind) == [kind(ID)]
+
+
+def row_of(kind):
+    return make_dataclass("Row", [("cell", kind)])
+
+
+class Stock(TypedDict):
+    left: NotRequired[int]
+
+
+@pytest.mark.parametrize(
+    ("kind", "sent", "expected"),
+    [
+        (list[int], [" -3 ", "007", "3.0", str(2**70 + 1)], [-3, 7, 3, 2**70 + 1]),
+        (tuple[float, ...], ["3", ".5", "2E-3", "-Infinity"], (3.0, 0.5, 0.002, float("-inf"))),
+        (list[bool], ["false", "TRUE", "0", "t", "No"], [False, True, False, True, False]),
+        (list[float | int | None], ["", "1", "1.5"], [None, 1, 1.5]),
+        (dict[str, set[int]] | None, {"1": ["2"]}, {"1": {2}}),
+        (tuple[str, int, date], ["1", "1", DAY], ("1", 1, DAY)),
+        (tuple[int, str], ["1", "2", "3"], (1, "2", "3")),
+        (Annotated[NewType("Count", int), []], "3", 3),
+        (Stock, {"left": "3"}, {"left": 3}),
+        (Price, {"amount": "1.10", "weight": "2"}, Price(Decimal("1.10"), 2.0)),
+    ],
+)
+def test_text_becomes_the_annotated_type(kind, sent, expected):
+    [row] = delivered({"cell": sent}, row_of(kind))
+    assert repr(row.cell) == repr(expected)
+
+
+@pytest.mark.parametrize(
+    ("kind", "values"),
+    [
+        (int, [None, 1.5, True, [1]]),
+        (float, [1]),
+        (str, [1, "1"]),
+        (bool, [0, None]),
+        (int | str, ["3", ""]),
+        (int | Literal["all"], ["all"]),
+        (list[int], [None, "12", {"a": "1"}]),
+        (list[int] | list[str], [["1"]]),
+        (dict[int, int], [None, [], {"1": 1}]),
+    ],
+)
+def test_other_values_arrive_unchanged(kind, values):
+    [row] = delivered({"cell": values}, row_of(list[kind]))
+    assert repr(row.cell) == repr(values)
+
+
+@pytest.mark.parametrize(
+    ("kind", "texts"), [(int, ["abc", "", "1.5", "1.000", "1_0"]), (float, ["1,5", "1e999"]), (bool | None, ["2"])]
+)
+def test_other_text_is_undecodable(kind, texts, caplog):
+    for text in texts:
+        assert delivered(text, kind) == delivered({"cell": text}, row_of(kind)) == []
+    assert "the payload must be" in caplog.text and "field Row.cell must be" in caplog.text
+
+
+@pytest.mark.parametrize(("kind", "value"), [(timedelta, timedelta(1)), (bytes, b"a"), (list[bytes], [b"a"])])
+def test_an_unsupported_field_is_named_and_the_advice_works(kind, value):
+    with pytest.raises(rqfast.ConfigError, match=r"field Row\.cell: .*pydantic model") as caught:
+        delivered({}, row_of(kind))
+    assert "dataclass" not in str(caught.value)
+    model = pydantic.create_model("Row", cell=(kind, ...))
+    assert delivered(model(cell=value), model) == [model(cell=value)]
+
+
+def test_the_context_as_the_first_parameter():
+    def job(ctx: rqfast.Context): ...
+
+    worker = rqfast.Worker(":memory:")
+    for declare in (worker.every("@daily"), worker.subscriber()):
+        with pytest.raises(rqfast.ConfigError, match="Context must be the second parameter"):
+            declare(job)
