@@ -89,6 +89,12 @@ def test_a_short_one_passes_on_one_node(tmp_path: Path, one_node: Cluster) -> No
     assert one_node.query("SELECT name FROM sqlite_master WHERE name LIKE 'rqfast_soak%'") == []
 
 
+def test_a_lease_of_a_killed_worker_is_taken_over_however_short_the_run(tmp_path: Path) -> None:
+    no_random_kill = ("--minutes", "0.01", "--kill-every", "600", "--need-messages", "1")
+    check_passed(soak(tmp_path, "q.db", "--report", "report", *no_random_kill), tmp_path)
+    assert json.loads((tmp_path / "report" / "soak.json").read_bytes())["coverage"]["orphans"] > 0
+
+
 @pytest.mark.parametrize(
     ("broken", "rules"),
     [

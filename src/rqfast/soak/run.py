@@ -189,6 +189,9 @@ class _Load:
             if plan.source is not None:
                 self._publish_file(plan.source, recorder)
                 self._folder.send_signal("drain")
+            # Random kills can all miss the leases, so the first kill is not left to chance.
+            kills_holder = plan.source is not None or plan.kill_every > 0
+            if kills_holder:
                 self._folder.send_signal("hold")
             schedules = None if plan.source else Schedules(transport, journal, OPENING_SECONDS)
             with self.processes:
@@ -196,11 +199,11 @@ class _Load:
                 self.processes.wait_for(
                     "all processes to open the queue", lambda: all(slot.monitor.is_ready for slot in slots)
                 )
+                if kills_holder:
+                    self._kill_holder()
                 if schedules is not None:
                     self._soak(recorder)
                     schedules.end()
-                else:
-                    self._kill_holder()
                 self._drain(recorder)
                 self.processes.stop(plan.timeout * 2 + plan.visibility)
                 self._update(self.processes.done)
@@ -218,7 +221,7 @@ class _Load:
 
     def _kill_holder(self) -> None:
         """Kill a worker that has claimed messages. Because of the signal "hold", it cannot acknowledge them."""
-        slots = self.processes.slots
+        slots = [slot for slot in self.processes.slots if slot.job.who.startswith("w")]
         self.processes.wait_for("a worker to claim messages", lambda: any(slot.monitor.leases for slot in slots))
         self._listener.killed(self.processes.kill(next(slot for slot in slots if slot.monitor.leases)))
         self._folder.clear_signal("hold")
