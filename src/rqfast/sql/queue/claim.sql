@@ -74,7 +74,7 @@ SELECT turn, r, id FROM {high} WHERE priority={x}
 
 -- fragment: just_stamped
 -- True for the groups that claim_groups has stamped. The view {served} has each blocked group's ready_at (until), its
--- turn, and the seq of its head (h). The header `short` lets the next statements call that column head_seq.
+-- turn, and the seq of its head (h). A stamped group is blocked, because its ready_at is the end of the lease.
 until={t}+:visibility AND turn={turn}
 
 -- fragment: claimed_priority
@@ -86,8 +86,8 @@ until={t}+:visibility AND turn={turn}
 {fields()},attempts,lock_expiry,{claimed_priority},{turn}
 
 -- fragment: small_fields
--- The same for a JSON list, but without the event, most times and what the group adds. JSON cannot hold a blob, which a
--- legacy client may have stored. {x} is the table, with a dot.
+-- The small fields of a claimed message, for a JSON list. The CAST is for a group id that a legacy client has stored as
+-- a blob, which JSON cannot hold. {x} is the table of group_id, with a dot.
 seq,CAST({x}group_id AS TEXT),rank,headers,"key",attempts,expires
 
 -- fragment: new_lease
@@ -96,7 +96,7 @@ locked_by=:token, lock_expiry={t}+:visibility, attempts=attempts+1
 -- name: claim_heads
 -- parameters: token, visibility
 -- short: head_seq=h
--- Lease the head of each group just stamped, and return it.
+-- Lease the head of each group just stamped, and return it. head_seq is the column h of the view {served}.
 --
 -- This is an UPDATE in the form of an INSERT that always conflicts. So it finds each row by seq, whatever the
 -- statistics say. A real UPDATE would need INDEXED BY or FROM, which hide RETURNING from rqlite.
@@ -107,8 +107,8 @@ ON CONFLICT(seq) DO UPDATE SET {new_lease}
     -- An earlier claim of this request may have used the same stamp. Skip the heads that it has leased.
     WHERE (locked_by IS NULL OR lock_expiry<{t})  -- A lease is still live at the moment of lock_expiry.
         AND {not_expired({t})}  -- run_timers removes an expired head, and makes its group claimable again.
--- rqlite takes long for each value that it returns, so most share one (`_unpacked_leases` in core/claimed_rows.pxi).
--- JSON would round a time, and escape the event once more.
+-- Each returned column costs time in rqlite, so the small fields share one (core/claimed_rows.pxi unpacks it).
+-- The last two stay outside, because JSON would escape the event once more, and round the time.
 RETURNING json_array({small_fields()},{claimed_priority},{turn}),event,published_at
 
 -- name: lanes_claim_heads

@@ -1,5 +1,6 @@
 -- How each transaction begins. A lane is a numbered stream of requests. Its row has the number of the last request (n)
--- and the results of that request, so the client can read them after a lost reply.
+-- and the results of that request, so the client can read them after a lost reply. lost_a lists the positions of its
+-- acks whose lease was lost, and lost_n those of its other settlements (settle.sql).
 
 -- name: lane_open
 -- parameters: lanes, now
@@ -54,15 +55,15 @@ UPDATE {state} SET
     turn=turn+:turns,           -- A transaction with claims takes 2 turns, any other none.
     busy=1                      -- Mark the writes as ours (compat.sql).
 
--- fragment: position
--- The position that an item of lost_a stands for. An ack that was out of order in its run is listed twice, as its
--- position and as -1-position.
+-- fragment: lost_position
+-- The position that `value`, an item of lost_a, stands for. An ack that was out of order in its run (runs.sql) is
+-- listed twice, as its position and as -1-position. The second item makes the client raise OutOfOrder.
 max(value,-1-value)
 
 -- name: lanes_lost
 -- parameters: shares, first_lane
 -- short: shares=c id=l acks_from=f acks_to=u others_from=g others_to=v
--- short: lost=w acks=a others=n share=d is_other=k lost_at=x
+-- short: lost=w acks=a others=n share=d is_other=k position=x
 -- A hub joins the acks of several lanes into one list, and their other settlements into a second one. The row of the
 -- first lane gets the positions of all that were lost, in lost_a and lost_n. Give each other lane its share of them,
 -- counted from 0, in case its client gets no reply. If a lane has the acks 4 to 6 and ack 5 is lost, it gets [1].
@@ -80,22 +81,23 @@ UPDATE {lane} SET
         -- A negative item stays -1-position, so it moves the other way.
         SELECT json_group_array(iif(value<0,value+share.acks_from,value-share.acks_from))
         FROM json_each((SELECT acks FROM lost))
-        WHERE {position}>=share.acks_from AND {position}<share.acks_to
+        WHERE {lost_position}>=share.acks_from AND {lost_position}<share.acks_to
     ),
     lost_n=(
+        -- This is the same as for lost_a, although lost_n has no negative items.
         SELECT json_group_array(iif(value<0,value+share.others_from,value-share.others_from))
         FROM json_each((SELECT others FROM lost))
-        WHERE {position}>=share.others_from AND {position}<share.others_to
+        WHERE {lost_position}>=share.others_from AND {lost_position}<share.others_to
     )
 FROM (
     -- Write only the lanes that lost something.
     SELECT DISTINCT shares.*
     FROM (
-        SELECT 0 AS is_other,{position} AS lost_at FROM json_each((SELECT acks FROM lost))
+        SELECT 0 AS is_other,{lost_position} AS position FROM json_each((SELECT acks FROM lost))
         UNION ALL
         SELECT 1,value FROM json_each((SELECT others FROM lost))  -- Only acks have negative items.
     )
-    CROSS JOIN shares ON lost_at>=iif(is_other,others_from,acks_from) AND lost_at<iif(is_other,others_to,acks_to)
+    CROSS JOIN shares ON position>=iif(is_other,others_from,acks_from) AND position<iif(is_other,others_to,acks_to)
 ) share
 WHERE {lane}.lane=share.id
     -- The first lane keeps the whole lists, which are the hub's reply. Its client ignores positions beyond its own.

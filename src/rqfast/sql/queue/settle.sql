@@ -1,4 +1,5 @@
 -- Settling leases. A request has one JSON list of acks, and one of all other settlements. :rows is one of them.
+-- core/wire.pxi names the fields of a row. The row `lease` has those that both lists share, and `settle` has all.
 --
 -- A verdict comes first. It saves the positions of the rows whose lease is lost in the lane's row: lost_a for acks, and
 -- lost_n for the others. Later statements skip these rows, and the client raises LeaseLost for them.
@@ -85,7 +86,7 @@ DELETE FROM {messages} {locked_in(SELECT value->>{lease.group} FROM json_each(:r
 -- name: settle_apply
 -- parameters: rows, lane, lowest_seq, highest_seq
 -- short: settlement=c message_seq=s action=o seconds=a failure=e uncounted=n
--- Apply the settlements that leave their message in the queue:
+-- Apply the settlements that leave their message in the queue. settle_verdict has checked their tokens.
 --   NACK     frees it at its place.
 --   PARK     keeps its place, and blocks the group for some seconds. This is a nack with a delay.
 --   DEFER    frees it and makes it due later, so other messages of the group go first.
@@ -95,6 +96,8 @@ UPDATE {messages} SET
     -- PARK is the action, and PARKED is what such a message has instead of a token.
     locked_by=CASE action WHEN {PARK} THEN {PARKED} WHEN {EXTEND} THEN {messages}.locked_by END,  -- NULL frees it.
     error=coalesce(failure,error),
+    -- The last attempt that ended with a counted retry. It tells a failure from a crash. Here and below, a column on
+    -- the right has its old value.
     retried=iif(action IN ({EXTEND},{UNCLAIM}) OR uncounted IS NOT NULL,retried,attempts),
     lock_expiry=CASE WHEN action IN ({PARK},{EXTEND}) THEN {t}+seconds ELSE 0 END,
     due=CASE action WHEN {DEFER} THEN {t}+seconds ELSE due END,
@@ -107,13 +110,13 @@ FROM (
         -- The argument is a list, or only the seconds. Then failure and uncounted are NULL.
         coalesce(j.value->{settle.argument}->>{retry.seconds},j.value->>{settle.argument}) AS seconds,
         j.value->{settle.argument}->>{retry.error} AS failure,
-        j.value->{settle.argument}->>{retry.uncounted} AS uncounted  -- 1 if the caller passed count=False.
+        j.value->{settle.argument}->>{retry.uncounted} AS uncounted  -- 1 for count=False, else NULL. Never 0.
     FROM json_each(:rows) j
     WHERE j.value->>{settle.op}<>{DEAD} AND j.key NOT IN {lost_others}
     ORDER BY j.key LIMIT 1000000  -- LIMIT materializes the list, so each message is looked up by its seq.
 ) settlement
 WHERE {messages}.seq=settlement.message_seq
-    -- The request declares the range of its seqs, and no row may leave it.
+    -- The core takes this range from the rows. It only excludes a row if a hub's client has declared a wrong range.
     -- Never put these bounds on the table's seq. With old statistics, SQLite would read all messages between them.
     AND settlement.message_seq BETWEEN :lowest_seq AND :highest_seq
 
