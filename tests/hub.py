@@ -63,13 +63,14 @@ class HubInThread(HubUnderTest):
 class HubProcess(HubUnderTest):
     """`rqfast hub`, which can be killed and paused."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, *options: str) -> None:
         super().__init__(url)
+        self._options = options
         self.start()
 
     def start(self) -> None:
         """Start it and wait until it answers."""
-        command = [sys.executable, "-m", "rqfast.cli", "hub", "--listen", self.address, "--supervised"]
+        command = [sys.executable, "-m", "rqfast.cli", "hub", "--listen", self.address, "--supervised", *self._options]
         self._process = subprocess.Popen(
             command,
             stdin=subprocess.PIPE,

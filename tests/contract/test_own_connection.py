@@ -136,6 +136,21 @@ def test_what_is_refused(embedded_q: Queue, own: sqlite3.Connection) -> None:
     assert t.stats().messages == 0
 
 
+def test_a_transaction_that_has_read_needs_begin_immediate(embedded_q, own):
+    t = embedded_q.open()
+    own.execute("BEGIN")
+    own.execute("SELECT * FROM sqlite_master").fetchall()
+    t.publish("g", 1)
+    with pytest.raises(rqfast.Unavailable, match=r"nothing was applied\. SQLite does not wait .* BEGIN IMMEDIATE"):
+        t.publish("g", 2, connection=own)
+    own.rollback()
+    own.execute("BEGIN IMMEDIATE")
+    own.execute("SELECT * FROM sqlite_master").fetchall()
+    t.publish("g", 3, connection=own)
+    own.commit()
+    assert [message.event for message in t.peek("g")] == [1, 3]
+
+
 @pytest.mark.cluster("connection= on a cluster")
 @pytest.mark.not_on("embedded", "hub on file", reason="embedded takes it")
 def test_a_cluster_refuses_it(q: Queue) -> None:

@@ -14,6 +14,7 @@ import tempfile
 import typing
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from contextlib import chdir
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -23,8 +24,9 @@ from prometheus_client import CollectorRegistry
 import rqfast
 import rqfast.web
 from rqfast.observe.prometheus import Metrics, QueueCollector
-from tests.cli.command import call, commands
+from tests.cli.command import call, commands, rqfast_command
 from tests.unit.test_public import MODULES
+from tests.web.incident import running
 
 Facts = Iterator[tuple[str, Iterable[str]]]
 Surface = dict[str, list[str]]
@@ -37,9 +39,16 @@ CREATED_BY_RQFAST = {"Transport", "AsyncTransport", "Context", "BlockingTest", "
 JSON_COMMANDS = (
     "stats", "queues", "groups", "top --times 1", "peek ready --payload", "find key --payload", "history", "limits",
     "dead list", "dead show 1 --payload", "schedules list", "schema show", "schema check", "schema upgrade", "verify",
+    "dead errors", "publish --file rows.jsonl --group-field group", "backup copy.db", "restore copy.db --yes",
     "publish new 1", "pause new", "resume new", "release running", "cancel key", "delete 2", "purge new --yes",
     "dead redrive 1", "dead drop --all --yes", "schema finish", "bench --seconds 0.1",
 )  # fmt: skip
+APP = """
+import rqfast
+
+worker = rqfast.Worker()
+worker.subscriber(group="work", name="handler")(lambda event: worker.stop())
+"""
 
 
 def default_of(value: Any) -> str:
@@ -132,9 +141,20 @@ def outputs(url: str) -> Facts:
         for family in registry.collect():
             labels = [pair for sample in family.samples for pair in sample.labels.items() if pair[0] != "le"]
             yield f"metric {family.name}", [family.type, *(f"{name}/{value}" for name, value in labels)]
+    Path("rows.jsonl").write_text('{"group": "file"}\n', encoding="utf-8")
     for command in JSON_COMMANDS:
-        lines = call(*command.split(), "--json", "--url", url).ok.out.splitlines()
-        yield f"json {command}", keys([json.loads(line) for line in lines])
+        yield f"json {command}", keys(call(*command.split(), "--json", "--url", url).ok.json)
+
+
+def outputs_of_workers(url: str) -> Facts:
+    """Yield the JSON keys of the commands that need a running worker."""
+    Path("app.py").write_text(APP, encoding="utf-8")
+    worker = rqfast.Worker(url)
+    worker.subscriber(group="idle", name="handler")(lambda event: None)
+    with rqfast.connect(url) as queue, running(worker, queue):
+        yield "json workers", keys(call("workers", "--json", "--url", url).ok.json)
+        queue.publish("work", 1)
+    yield "json work", keys(json.loads(rqfast_command(Path.cwd(), "work", "app:worker", "--json", "--url", url).stdout))
 
 
 def routes(url: str) -> Facts:
@@ -149,9 +169,10 @@ def routes(url: str) -> Facts:
 def current(folder: Path) -> Surface:
     url = str(folder / "q.db")
     found: Surface = defaultdict(list)
-    for facts in (python(), flags(), outputs(url), routes(url)):
-        for subject, words in facts:
-            found[subject] += words
+    with chdir(folder):
+        for facts in (python(), flags(), outputs(url), outputs_of_workers(url), routes(url)):
+            for subject, words in facts:
+                found[subject] += words
     return found
 
 

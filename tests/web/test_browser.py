@@ -215,6 +215,30 @@ def test_an_incident_on_a_phone(show: Show, queue: rqfast.Transport[Any], url: s
     assert queue.limits() == []
 
 
+def test_the_numbers_and_lists_of_an_incident_are_readable(show, queue):
+    seqs = dead_letter(queue, [f"a/{n}" for n in range(120)])
+    queue.publish_many(("running", n) for n in range(200))
+    queue.publish("nested", {"items": [7]}, key="nested")
+    page = show("--payload")
+    page.set_viewport_size({"width": 390, "height": 844})
+    assert sum(map(int, page.locator(".tile:not(.dead) b").all_inner_texts())) == queue.stats().messages
+
+    page.goto("/message?find=nested")
+    assert '{\n  "items": [\n    7\n  ]\n}' in page.locator("pre").all_inner_texts()
+
+    page.goto("/dead?prefix=a/")
+    seen = []
+    while True:
+        # An inline element has one rectangle for each of its lines.
+        assert set(page.locator(".time:visible").evaluate_all("all => all.map(e => e.getClientRects().length)")) == {1}
+        seen += map(int, re.findall(r"Message (\d+)", page.get_by_role("main").inner_text()))
+        following = page.get_by_role("link", name="Next page")
+        if not following.count():
+            break
+        page.goto(following.get_attribute("href"))
+    assert seen == seqs[::-1]
+
+
 def test_every_action(show: Show, queue: rqfast.Transport[Any]) -> None:
     page = show("--write")
     press = partial(press_buttons, page)
