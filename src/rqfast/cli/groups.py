@@ -54,8 +54,8 @@ def groups(
 ) -> None:
     """List the groups of a queue, with their state and what blocks them.
 
-    Age, attempts and first id are those of the first message in the group. Workers can choose to claim only groups of a
-    minimum priority. To see the order of the messages within a group, use `rqfast peek`.
+    Age, attempts and first id are those of the first message in the group. The priority is a filter for claims, and
+    orders the groups that wait for a limit. To see the order of the messages within a group, use `rqfast peek`.
     """
     with open_queue(url, queue) as transport:
         found = transport.groups(state=state, order=order, limit=limit)

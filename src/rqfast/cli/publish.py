@@ -99,8 +99,8 @@ def publish(
     delay, headers, dedup_id, key, if_waiting and expires. With --group-field, a record is only the payload. CSV
     needs --group-field, and its cells stay text.
 
-    Within a group, messages with a smaller rank go first. The priority does not change the order. Workers can choose to
-    claim only groups of a minimum priority. The first message of a group sets the priority of the whole group.
+    Within a group, messages with a smaller rank go first. The first message of a group sets the priority of the whole
+    group. It orders the groups that wait for a limit, and workers can claim only groups of a minimum priority.
 
     If the command is interrupted, it prints the --skip option to continue with. With --resume FILE, run the same
     command again, even after a crash. No line is published twice if you continue within a day, except lines with

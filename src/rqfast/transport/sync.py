@@ -141,7 +141,7 @@ class Transport(Generic[T], metaclass=TransportType):
             event: Any JSON value of up to 16 MiB. `bytes` must be JSON text and are stored unchanged. A `str` becomes a
                 JSON string.
             priority: Priority of the group, from 0 to 4. The first publish of a group sets it. It is a filter for
-                claims (`min_priority`), not an order.
+                claims (`min_priority`). It only orders the groups that wait for a limit.
             delay: Seconds until the message is due. It does not hold back messages that are due earlier.
             rank: Order within the group. Smaller ranks come first.
             headers: Names and values. A value is a str, int, float, bool or None. 64 KiB in total.
@@ -563,8 +563,8 @@ class Transport(Generic[T], metaclass=TransportType):
     def stats(self) -> Stats:
         """Return how many messages the queue has in each state.
 
-        It reads an index of all messages. That takes about 0.1 s for 1,000,000 messages in 1,000 groups, and 1 to 2 s
-        for as many groups. It does not block writes, except on a queue in memory.
+        It reads an index of all messages, so its time grows with the messages, and more so with the groups. It does not
+        block writes, except on a queue in memory.
         """
         return self._read(self._admin.stats())
 
