@@ -168,6 +168,18 @@ def test_a_backup_refuses_a_wrong_place(file: str) -> None:
     assert (events("q.db"), events("open.db"), len(os.listdir())) == ([1], [], 2)
 
 
+def test_a_backup_replaces_an_opened_backup_but_not_another_queue(url):
+    publish(url, 1)
+    publish("other.db", "other")
+    done = backup(url, "other.db")
+    assert done.status == 1 and "other.db is another database" in done.err
+    assert events("other.db") == ["other"]
+
+    assert backup(url).ok and events("backup.db") == [1]
+    publish(url, 2)
+    assert backup(url).ok and events("backup.db") == [1, 2]
+
+
 def test_own_functions_and_another_page_size_survive() -> None:
     with closing(sqlite3.connect("own.db")) as db:
         db.create_function("mine", 1, str, deterministic=True)

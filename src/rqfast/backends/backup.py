@@ -45,6 +45,11 @@ def write_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Backup:
         else:
             files.snapshot(_path(where), copy, progress)
         backup = Backup(file, files.check(copy, "the database", progress), copy.stat().st_size)
+        if files.is_other_queue_file(file, copy):
+            raise ConfigError(
+                f"{file} is another database, so it was not replaced; FILE names the new backup, and --url the "
+                "database to copy. To use this name, delete the file first"
+            )
         _flush(copy, os.O_RDWR)
         with suppress(FileNotFoundError, PermissionError):
             files.copy_access(file, copy)

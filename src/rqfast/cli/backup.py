@@ -24,7 +24,7 @@ File: TypeAlias = Annotated[str, typer.Argument(help="The backup, a SQLite file.
 def backup(file: File, url: Url = None, json: Json = False) -> None:
     """Copy the whole database into a file, with all queues and your own tables. Programs can keep running.
 
-    An existing FILE is replaced only after the new backup has passed its check.
+    An existing FILE is replaced only after the new backup has passed its check. The file of another queue is refused.
     """
     path, where = backup_path(file), resolve_database(url)
     with clean_up_on_sigterm(), Stages() as stages:

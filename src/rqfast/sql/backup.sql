@@ -4,6 +4,10 @@
 -- All tables, including the user's own. A restore replaces them.
 SELECT name FROM sqlite_master WHERE type='table' AND name NOT GLOB 'sqlite_*' ORDER BY name
 
+-- name: identity
+-- It tells an earlier backup of this database from another queue.
+SELECT id FROM rqfast_database
+
 -- name: identity_replace
 -- parameters: id
 -- A restored cluster keeps its identity, because its clients ignore nodes with another one.

@@ -7,7 +7,7 @@ import secrets
 import sqlite3
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TypeAlias
 
@@ -22,6 +22,8 @@ Progress: TypeAlias = Callable[[str, int, int | None], None]
 SQL: dict[str, str] = read_statements("backup.sql")[0]
 # The endings of the files that SQLite keeps next to a database.
 SIDE_FILES = ("-wal", "-shm", "-journal")
+# How a database begins, the position of its write version, and the value that this has in WAL mode.
+MAGIC, WRITE_VERSION, WAL = b"SQLite format 3\0", 18, b"\2"
 BUSY_TIMEOUT = 10.0
 PAGES_PER_STEP = 1024
 
@@ -55,6 +57,25 @@ def tables(path: Path) -> list[str]:
         return []
     with opened(path) as db:
         return [name for (name,) in db.execute(SQL["tables"])]
+
+
+def is_other_queue_file(file: Path, copy: Path) -> bool:
+    """Return whether a closed file was used as a queue, and is not the database that `copy` comes from."""
+    try:
+        with file.open("rb") as stream:
+            header = stream.read(WRITE_VERSION + 1)
+    except FileNotFoundError:
+        return False
+    # A queue puts its file into WAL mode, and a backup is never in it.
+    is_wal = header.startswith(MAGIC) and header[WRITE_VERSION:] == WAL
+    return is_wal and _identity(file) != _identity(copy)
+
+
+def _identity(path: Path) -> str | None:
+    """Return the random id of a closed database. Old and damaged ones have none."""
+    with suppress(RqfastError), opened(path, "immutable=1") as db:
+        return next((str(identity) for (identity,) in db.execute(SQL["identity"])), None)
+    return None
 
 
 def snapshot(source: Path, copy: Path, progress: Progress) -> None:
