@@ -187,6 +187,7 @@ def test_an_incident_on_a_phone(show: Show, queue: rqfast.Transport[Any], url: s
     press = partial(press_buttons, page)
     page.get_by_label("Select this page").check()
     page.get_by_label(f"Select message {seqs[1]}").uncheck()
+    expect(page.get_by_label("Select this page")).not_to_be_checked()
     with page.expect_request_finished():
         page.evaluate("htmx.trigger('#live', 'poll')")
     press("Delete selected", "Delete", result="Deleted 2 dead letters.")
@@ -213,6 +214,10 @@ def test_an_incident_on_a_phone(show: Show, queue: rqfast.Transport[Any], url: s
     assert [(limit.prefix, limit.running, limit.rate) for limit in queue.limits()] == [(name, 1, (100, 60))]
     press("Remove", "Remove", result="Removed 1 limit.")
     assert queue.limits() == []
+    page.locator("main input[name=prefix]").fill("shop ")
+    page.get_by_label("Rate").fill("1/s")
+    page.get_by_role("button", name="Set the limit").click()
+    expect(page.get_by_role("main")).to_contain_text("The prefix begins or ends with a space")
 
 
 def test_the_numbers_and_lists_of_an_incident_are_readable(show, queue):

@@ -227,5 +227,10 @@ def new_limit(transport: Transport[Any], wanted: Filter) -> Targets:
         rate = None if wanted.rate is None else parse_rate(wanted.rate)
     except ValueError as error:
         raise InvalidMessage(f"the rate {error}", "rate") from None
-    notes = ("" if prefix else "It applies to all groups.", "It replaces the present limit." if exists else "")
+    notes = (
+        "" if prefix else "It applies to all groups.",
+        "It replaces the present limit." if exists else "",
+        # The keyboard of a phone adds a space after a word.
+        "" if prefix == prefix.strip() else "The prefix begins or ends with a space, which names must have too.",
+    )
     return Targets([(prefix, wanted.running, rate)], 1, note=" ".join(filter(None, notes)))

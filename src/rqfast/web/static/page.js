@@ -11,8 +11,10 @@ const isSelecting = () => {
 };
 
 document.addEventListener("change", (event) => {
-  if (event.target.id !== "all-rows") return;
-  for (const box of document.querySelectorAll("input.row")) box.checked = event.target.checked;
+  const all = document.getElementById("all-rows");
+  const rows = [...document.querySelectorAll("input.row")];
+  if (event.target === all) for (const box of rows) box.checked = all.checked;
+  else if (all && rows.includes(event.target)) all.checked = rows.every((box) => box.checked);
 });
 
 setInterval(() => {
