@@ -95,6 +95,29 @@ def test_lines_that_were_sent_but_not_confirmed_cannot_change() -> None:
     assert orders() == [1, 2, 3, 4, 5, 6, 7]
 
 
+@pytest.mark.parametrize("other", [("--queue", "live"), ("--url", "live.db")])
+def test_progress_for_another_queue_causes_a_warning(other):
+    assert resume(rows(1, 2)).ok
+    for _ in range(2):
+        ran = resume(rows(1, 2), *other)
+        assert ran.status == 0 and f"published to the default queue of {Path('q.db').resolve()}; to publish" in ran.err
+    assert resume(rows(1, 2, 3), "--url", "sqlite:///./q.db").ok
+    assert orders() == [1, 2, 3]
+
+
+@pytest.mark.parametrize("options", [(), ("--delimiter", ",")])
+def test_spaces_around_the_ids_of_csv_are_removed(options):
+    ids = ("--group-field", "g", "--key-field", "n", "--dedup-field", "n")
+    assert call(*PUBLISH, *ids, *options, stdin="g,n\nä,1\nä ,2 \n\xa0ä, 3\nä, 1\n".encode()).ok
+    assert [(message.key, message.event["n"]) for message in stored()] == [("1", "1"), ("2", "2 "), ("3", " 3")]
+    assert "line 2: " in call(*PUBLISH, *ids, *options, stdin=b"g,n\n ,4\n").err
+
+
+def test_json_keeps_the_spaces_of_a_group():
+    assert call(*PUBLISH, "--group-field", "g", stdin=b'{"g":"a "}').ok
+    assert len(stored("a ")) == 1
+
+
 def test_the_progress_file_of_an_older_version() -> None:
     assert resume(rows(1, 2, 3)).ok
     saved = json.loads(Path("state").read_bytes())

@@ -19,7 +19,16 @@ from .console import print_error
 from .reading.reader import Reader
 from .reading.records import Chunk, Record
 
-SAVED_FIELDS = {"source": str, "run": str, "lines": int, "published": int, "first": str, "sent": int, "digest": str}
+SAVED_FIELDS = {
+    "source": str,
+    "run": str,
+    "lines": int,
+    "published": int,
+    "first": str,
+    "sent": int,
+    "digest": str,
+    "target": str,
+}
 
 
 @dataclass(slots=True)
@@ -35,6 +44,7 @@ class Checkpoint:
         first: A hash of the first line, which shows that the input is still the same file. "" while it may change.
         sent: The number of lines that may have been published. Their deduplication ids would hide other lines.
         digest: A hash of these lines. "" in the files of older versions.
+        target: The queue and the database that got the first lines. "" in the files of older versions.
         is_read_only: The file is never written, as in a dry run.
     """
 
@@ -46,6 +56,7 @@ class Checkpoint:
     first: str = ""
     sent: int = 0
     digest: str = ""
+    target: str = ""
     is_read_only: bool = field(default=False, init=False)
     _unit: str = field(default="line", init=False)
     # The hash of the lines that were published.
@@ -70,6 +81,16 @@ class Checkpoint:
         if saved.source != source:
             raise ConfigError(f"{file} belongs to {saved.source}, not {source}; use another file for --resume")
         return saved
+
+    def check_target(self, target: str) -> None:
+        """Warn if the earlier lines went elsewhere. This is no error, because a queue can move or get a new address."""
+        if not self.lines or not self.target:
+            self.target = target
+        elif target != self.target:
+            print_error(
+                f"skipping what {self.file} has published to {self.target}; to publish all of it to {target}, use "
+                "another file for --resume"
+            )
 
     def remaining(self, reader: Reader, most: int) -> Iterator[Chunk]:
         """Yield the lines that are not published yet, in chunks of at most `most`.

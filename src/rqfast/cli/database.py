@@ -12,6 +12,8 @@ from .. import old_forms
 from ..backends.schema_admin import read_schema
 from ..database_url import URL_VARIABLE, DatabaseUrl, parse_database_url, sqlite_path
 from ..errors import ConfigError, QueueMissing, RqfastError
+from ..redaction import redact_url
+from ..text import describe_queue
 from ..transport.connect import connect
 from ..transport.sync import Transport
 
@@ -76,6 +78,13 @@ def only_queue(where: DatabaseUrl) -> str | None:
         names = list(asyncio.run(read_schema(where)).queues)
         return names[0] if len(names) == 1 else None
     return None
+
+
+def describe_target(url: str | None, transport: Transport[Any]) -> str:
+    """Name an open queue and its database, without a password and whatever the current folder is."""
+    where = resolve_database(url)
+    location = redact_url(where.url) if where.is_rqlite else Path(sqlite_path(where.url)).resolve()
+    return f"{describe_queue(name_of(transport))} of {location}"
 
 
 def name_of(transport: Transport[Any]) -> str | None:

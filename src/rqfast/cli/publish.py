@@ -15,7 +15,7 @@ from ..transport.connect import connect
 from ..units import parse_rate
 from .checkpoint import Checkpoint
 from .console import print_result
-from .database import IN_MEMORY, open_queue
+from .database import IN_MEMORY, describe_target, open_queue
 from .exit_codes import CommandError, InvalidUsage
 from .options import Create, Json, Queue, Url, duration_option
 from .publish_records import RecordPublisher, check_records, print_checked
@@ -147,12 +147,13 @@ def publish(
         checkpoint = Checkpoint.load(resume, source.name)
         checkpoint.lines, checkpoint.is_read_only = checkpoint.lines or skip, dry_run
         run = None if resume is None else checkpoint.run
-        message_format = MessageFormat(group_field, group_prefix, dedup_field, key_field, defaults, run)
+        message_format = MessageFormat(reader, group_prefix, dedup_field, key_field, defaults, run)
         window = {} if resume is None else {"dedup_window": RESUME_DEDUP_WINDOW}
         with connect(IN_MEMORY) if dry_run else open_queue(url, queue, create=create, **window) as transport:
             if dry_run:
                 print_checked(json, check_records(transport, reader, message_format, checkpoint))
             else:
+                checkpoint.check_target(describe_target(url, transport))
                 RecordPublisher(transport, reader, message_format, checkpoint, max_rate).run(json)
 
 

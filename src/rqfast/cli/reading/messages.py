@@ -15,6 +15,7 @@ from ...errors import InvalidMessage
 from ...messages import Message, PublishItem
 from ...units import parse_duration
 from .json_records import WRAPPED
+from .reader import Reader
 from .records import WRONG_ENCODING, Record, listed, spellings
 
 FIELDS = Message.__dataclass_fields__.keys()
@@ -33,7 +34,7 @@ class MessageFormat:
     """How a record becomes a message.
 
     Attributes:
-        group_field: The record is a payload, and this field is its group. None: the record is a whole message.
+        reader: Where the records come from. With its `group_field`, a record is only a payload, else a whole message.
         group_prefix: Goes before the name of each group.
         dedup_field, key_field: The fields of the payload with its deduplication id and its key.
         defaults: Arguments of the message that the record does not have.
@@ -41,7 +42,7 @@ class MessageFormat:
             if_waiting cannot have one.
     """
 
-    group_field: str | None
+    reader: Reader
     group_prefix: str
     dedup_field: str | None
     key_field: str | None
@@ -55,7 +56,7 @@ class MessageFormat:
         Raises:
             InvalidMessage: A record is not a message. `item` is its position.
         """
-        group_field, prefix = self.group_field, self.group_prefix
+        group_field, prefix, is_table = self.reader.group_field, self.group_prefix, self.reader.is_table
         is_plain = not self.defaults and self.dedup_field is None and self.key_field is None and self.run is None
         for position, (number, text, line) in enumerate(records):
             try:
@@ -65,7 +66,7 @@ class MessageFormat:
                 else:
                     payload, event, options = value, Fragment(text), {}
                     group = value.get(group_field) if type(value) is dict else None
-                    if type(group) is not str or not group:
+                    if type(group) is not str or not group or (is_table and group != group.strip()):
                         group = self._id(value, group_field)
                 if prefix and group and isinstance(group, str):
                     group = prefix + group
@@ -96,6 +97,8 @@ class MessageFormat:
         if type(payload) is not dict:
             raise ValueError(f"the payload must be an object with the field {name!r}, got {type(payload).__name__}")
         value = payload[name if name in payload else self._spelling(payload, name)]
+        if type(value) is str and self.reader.is_table:
+            value = value.strip()  # A stray space in a cell must not put a customer into a second group.
         if type(value) is str and value:
             return value
         if type(value) is int:

@@ -33,6 +33,11 @@ class Reader:
         """What the numbers of records count."""
         return "record" if self.format == "json" else "line"
 
+    @property
+    def is_table(self) -> bool:
+        """Whether the records are rows of CSV or TSV. This is known once a chunk was read."""
+        return self.format not in ("jsonl", "json")
+
     def chunks(self, skip: int, most: int) -> Iterator[Chunk]:
         """Yield the records with a number above `skip` as they arrive, at most `most` at a time.
 
