@@ -62,6 +62,41 @@ def run(q: Queue, folder: Path, way: str) -> tuple[int, list[list[object]], str]
     return program.returncode, lines, errors.read_text()
 
 
+CHILDREN = """
+import json, multiprocessing, sys, rqfast
+
+def connect():
+    return rqfast.connect(sys.argv[1], **json.loads(sys.argv[2]))
+
+def publish(group):
+    queue = inherited if group in ("inherited", "flushed") else connect()
+    for number in range(500):
+        queue.publish_soon(group, number)
+    if group == "flushed":
+        queue.flush()
+
+if __name__ == "__main__":
+    with connect() as inherited:
+        for group, method in json.loads(sys.argv[3]).items():
+            child = multiprocessing.get_context(method).Process(target=publish, args=(group,), daemon=True)
+            child.start()
+            child.join(60)
+            assert child.exitcode == 0
+"""
+
+
+@pytest.mark.not_on("async", reason="an async program closes its connection itself")
+def test_a_child_of_multiprocessing_sends_what_it_was_given(eq, tmp_path):
+    queue = eq.open()
+    (tmp_path / "children.py").write_text(CHILDREN)
+    groups = {"flushed": "fork", "inherited": "fork", "own": "fork", "served": "forkserver", "spawned": "spawn"}
+    arguments = [tmp_path / "children.py", eq.url, json.dumps(eq.options), json.dumps(groups)]
+    done = subprocess.run([sys.executable, "-W", "ignore::DeprecationWarning", *arguments], capture_output=True)
+    assert (done.returncode, done.stderr) == (0, b"")
+    for group in groups:
+        assert [message.event for message in queue.peek(group, 1000)] == list(range(500)), group
+
+
 @pytest.mark.parametrize("way", WAYS)
 def test_calls_are_pending_when_a_program_ends(eq: Queue, tmp_path: Path, way: str) -> None:
     q = eq

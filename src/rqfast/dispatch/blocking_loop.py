@@ -136,11 +136,13 @@ class BlockingLoopDispatcher:
         self.timeout: float = backend.timeout
         self._closed = False
         self._reconnecting: dict[int, NonReentrantLock] = {}
+        self._results: deque[DeferredResult] = deque()
         self._connect(backend)
 
     def _connect(self, backend: Backend) -> None:
         self._inbound: deque[tuple[Callable[[Any], None], Any, Sequence[Operation]]] = deque()
-        self._results: deque[DeferredResult] = deque()
+        # Keep the same deque after a fork. The future of the child's first call already refers to it.
+        self._results.clear()
         self._wake = Wake()
         self._wake.has_begun = True
         self._dispatcher = Dispatcher(backend, self._options, serves_threads=True)

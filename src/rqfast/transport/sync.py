@@ -18,6 +18,7 @@ from .._core import Lease, Operation, ResultSlot, Settlement, Transaction, colle
 from ..backends.base import Query
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
+from ..dispatch.child_exit import finish_before_exit
 from ..dispatch.in_flight_limit import ThreadBacklog
 from ..dispatch.publish_many import PublishStream
 from ..errors import LeaseLost, RqfastError
@@ -84,6 +85,7 @@ class Transport(Generic[T], metaclass=TransportType):
         if backlog is None:
             backlog = ThreadBacklog(self._options.max_in_flight, self._on_lost)
             self._backlogs = {os.getpid(): backlog}
+            finish_before_exit(backlog)
         return backlog
 
     # -- running operations -------------------------------------------------------------------------------
