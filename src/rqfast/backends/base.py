@@ -33,12 +33,14 @@ class Query(Generic[R]):
         statements: `[text, *parameters]` of each statement.
         answer: turns the rows of all statements into the result.
         is_weak: whether the rows may be slightly out of date.
+        has_blobs: whether rqlite must return a blob as a list of its bytes. Its base64 cannot be told from text.
     """
 
     names: list[str]
     statements: Rows
     answer: Callable[[list[Rows]], R]
     is_weak: bool = False
+    has_blobs: bool = False
 
 
 class QueueInfo(Protocol):

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from operator import itemgetter
 from typing import Any, overload
 
 from .._core import Transaction
-from ..backends.base import Query
+from ..backends.base import Query, Rows
 from ..errors import InvalidMessage
 from ..old_forms import is_real
 from ..sql.user_statements import check_statements, name_statements, split_script
@@ -53,7 +52,7 @@ class Database:
         await self._transport._dispatcher.submit(transaction, transaction)
 
     async def query(self, sql: str, *parameters: Any) -> list[list[Any]]:
-        """Run a read and return its rows."""
+        """Run a read and return its rows. On rqlite, select a computed blob with `hex()`, or the server damages it."""
         rows: list[list[Any]] = await self._transport._read(self._query(sql, parameters))
         return rows
 
@@ -71,7 +70,12 @@ class Database:
 
     def _query(self, sql: str, parameters: tuple[Any, ...]) -> Query[list[list[Any]]]:
         [checked] = check_statements([[sql, *parameters]], "query", written=False)
-        return Query(["query"], [self._transport._operations.queue.prepare_statement(checked)], itemgetter(0))
+        statement = self._transport._operations.queue.prepare_statement(checked)
+        return Query(["query"], [statement], _with_bytes, has_blobs=True)
+
+
+def _with_bytes(results: list[Rows]) -> Rows:
+    return [[bytes(value) if type(value) is list else value for value in row] for row in results[0]]
 
 
 class BlockingDatabase(Database):

@@ -127,7 +127,7 @@ class RqliteBackend(Backend):
         return [(is_work, ready_at) for is_work, ready_at, _ in found]
 
     async def query(self, query: Query[R]) -> R:
-        path = READ_WEAK if query.is_weak else READ_SNAPSHOT
+        path = READ_WEAK if query.is_weak else READ_SNAPSHOT + "&blob_array" * query.has_blobs
         return await self._client.send_until_answered(
             path, query.statements, query.answer, names=query.names, deadline=deadline_in(self.timeout)
         )
