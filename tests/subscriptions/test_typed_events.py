@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, make_dataclass
 from datetime import date, time, timedelta
 from decimal import Decimal
-from typing import Annotated, Literal, NewType, NotRequired, TypedDict
+from typing import Annotated, Generic, Literal, NewType, NotRequired, TypedDict, TypeVar
 from uuid import UUID
 
 import pydantic
@@ -104,6 +104,24 @@ def delivered(event, kind):
 )
 def test_an_event_arrives_as_it_was(event):
     assert repr(delivered(event, type(event))) == repr([event])
+
+
+def test_a_generic_dataclass_arrives_with_its_arguments():
+    Item = TypeVar("Item")
+
+    @dataclass
+    class Page(Generic[Item]):
+        first: Item
+        others: dict[str, list[Item | None]]
+
+    page = Page(Price(Decimal("1.10")), {"a": [Price(Decimal(2)), None]})
+    assert repr(delivered(page, Page[Price])) == repr([page])
+    assert delivered(Page(ID, {}), Page[UUID]) == [Page(ID, {})]
+    assert delivered(Page(ID, {}), Page) == [Page(str(ID), {})]
+
+
+def test_a_list_arrives_as_a_tuple():
+    assert delivered([Price(Decimal(1))], tuple[Price, ...]) == [(Price(Decimal(1)),)]
 
 
 def test_json_of_other_programs():

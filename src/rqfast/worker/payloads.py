@@ -142,8 +142,9 @@ def _class(type_: Any, seen: Seen) -> Callable[[Any], Any]:
         # A strict model takes a date as text only from JSON.
         decode = pydantic_decoder(type_)
         return lambda value: decode(dump_json(value))
-    if dataclasses.is_dataclass(type_) and isinstance(type_, type):
-        return _dataclass(type_, seen)
+    if dataclasses.is_dataclass(origin := typing.get_origin(type_) or type_) and isinstance(origin, type):
+        variables = getattr(origin, "__parameters__", ())
+        return _dataclass(origin, seen, dict(zip(variables, typing.get_args(type_), strict=False)))
     if typing.is_typeddict(type_):
         return _typed_dict(type_, seen)
     if isinstance(type_, type) and issubclass(type_, date | time):
@@ -197,8 +198,16 @@ def _mapping(type_args: tuple[Any, ...], seen: Seen) -> Callable[[Any], Any] | N
     return None if convert is None else lambda value: {name: convert(one) for name, one in value.items()}
 
 
-def _dataclass(type_: type, seen: Seen) -> Callable[[Any], Any]:
-    hints = typing.get_type_hints(type_)
+def _filled(hint: Any, arguments: dict[Any, Any]) -> Any:
+    """Put the arguments of a generic class into the annotation of one of its fields."""
+    if isinstance(hint, typing.TypeVar):
+        return arguments.get(hint, hint)
+    variables = getattr(hint, "__parameters__", ()) if arguments and typing.get_args(hint) else ()
+    return hint[tuple(arguments.get(one, one) for one in variables)] if variables else hint
+
+
+def _dataclass(type_: type, seen: Seen, arguments: dict[Any, Any]) -> Callable[[Any], Any]:
+    hints = {name: _filled(hint, arguments) for name, hint in typing.get_type_hints(type_).items()}
     names = [one.name for one in dataclasses.fields(type_) if one.init]
     converters = _field_converters(type_, {name: hints[name] for name in names}, seen)
     known = frozenset(names)

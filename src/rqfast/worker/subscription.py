@@ -152,7 +152,10 @@ class Subscription(OldSubscription):
         if self.on_undecodable is not None and not isinstance(self.on_undecodable, Outcome):
             raise ConfigError(f"on_undecodable must be an Outcome, got {type(self.on_undecodable).__name__}")
         if self.signature.takes_list and self.batch is None:
-            raise ConfigError(f"{self.name}: a handler whose first parameter is a list needs batch=")
+            raise ConfigError(
+                f"{self.name}: a handler whose first parameter is a list needs batch=. If each message is a JSON list, "
+                "annotate it as tuple[Item, ...]"
+            )
         if self.batch is not None and not self.signature.takes_list:
             raise ConfigError(f"{self.name}: with batch=, the handler's first parameter must be a list[...]")
         if self.batch is not None and self.transactional:
