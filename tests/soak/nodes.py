@@ -102,6 +102,8 @@ def wrong_time(site: Site, offset: float) -> list[Rule]:
     """Shift the time that servers return from now on (seconds)."""
 
     def change(body: bytes) -> bytes:
+        if not body.startswith(b"{"):  # A node without a leader answers in plain text.
+            return body
         reply = json.loads(body)
         for slot in reply.get("results", []):
             if slot.get("columns") == ["unixepoch('subsec')"]:
