@@ -36,9 +36,9 @@ class FaultyTransport:
         return getattr(self._transport, name)
 
     def _is_due(self) -> bool:
-        """Return True for every third call."""
+        """Return True for every third call, from the first one on. On a busy machine, a client may make only a few."""
         self._count += 1
-        return self._count % EVERY == 0
+        return self._count % EVERY == 1
 
 
 class DropPublish(FaultyTransport):
