@@ -36,7 +36,8 @@ EXISTS(
 -- The same for the first waiting group of a prefix. {x} finds its groups in the line of limit o.
 {lines_need_claim({prefix})} OR ifnull((
     SELECT {waiter_needs_claim} FROM {groups} INDEXED BY {g_key}
-    WHERE group_id IN (SELECT (SELECT group_id {x} LIMIT 1) {lines_around({prefix})})
+    -- With a plain 1 and statistics of one group, SQLite 3.54 would scan the table.
+    WHERE group_id IN (SELECT (SELECT group_id {x} LIMIT 1+0) {lines_around({prefix})})
     ORDER BY {line_order} LIMIT 1
 ),0)
 
