@@ -174,13 +174,16 @@ class AdminCall:
                 group.priority = max(group.priority, 0)
                 known.last_at = at
             known.next_at = known.next_at if following is None else following
+        # A missed run that has also expired is kept as a dead letter.
+        self._expire(oracle)
         for seq, group_id, due in missed:
             one = oracle.messages.get(seq)
             has_steps = any(saved == seq for saved, _ in oracle.steps)
             if one and (one.due, one.attempts, one.holder) == (due, 0, None) and not has_steps:
                 del oracle.messages[seq]
             oracle.drain(group_id)
-        return self._expire(oracle)
+        oracle.next_timer = oracle.first_timer()
+        return False
 
     def _expire(self, oracle: Oracle) -> bool:
         over = oracle.expired(oracle.time)
