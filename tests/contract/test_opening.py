@@ -27,6 +27,16 @@ def used(view: View) -> None:
 # -- several queues --------------------------------------------------------------------------------------
 
 
+def test_two_dozen_queues_in_one_file(tmp_path):
+    names = [f"q{number}" for number in range(24)]
+    for name in names:
+        with rqfast.connect(tmp_path / "q.db", queue=name) as queue:
+            queue.publish("g", name)
+    for name in names:
+        with rqfast.connect(tmp_path / "q.db", queue=name, create=False) as queue:
+            assert [message.event for message in queue.peek("g")] == [name]
+
+
 def test_two_queues_side_by_side(q: Queue) -> None:
     other_name = f"{q.queue}_b"
     one, two = q.open(), q.open(queue=other_name)
