@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 from rqfast.cli import main
-from rqfast.errors import LeaseLost, Unavailable
+from rqfast.errors import LeaseLost, RqfastError, Unavailable
 from rqfast.messages import Message
 from rqfast.soak import clients
 from rqfast.soak.plan import LIMITED_PREFIX
@@ -98,6 +99,27 @@ class AckTwice(FaultyTransport):
     def ack(self, lease: Any) -> None:
         with suppress(LeaseLost):
             self._transport.ack(lease)
+
+
+class LateWorker(clients.Worker):
+    """The first worker keeps one lease until another one has finished its message. So `AckTwice` needs no luck."""
+
+    _was_late = False
+
+    def _work(self, leases):
+        if self._was_late or not leases or not self._job.who.startswith("w1-"):
+            return super()._work(leases)
+        self._was_late = True
+        self._ack_later(leases[1:])
+        self._ack_done()
+        while self._is_queued(leases[0]) and not self._folder.has_signal("stop"):
+            time.sleep(clients.RETRY_SECONDS)
+        return self._recorder.settle("ack", leases[:1])
+
+    def _is_queued(self, lease):
+        with suppress(RqfastError):
+            return bool(self._recorder._transport.find(seq=lease.seq))
+        return True
 
 
 class ReleaseLease(FaultyTransport):
@@ -198,6 +220,8 @@ FAULTY_CLIENTS: dict[str, Callable[[Any], Any]] = {
 if name := os.environ.get(VARIABLE):
     add_fault = FAULTY_CLIENTS[name]
     clients.Recorder = lambda who, transport, journal: Recorder(who, add_fault(transport), journal)  # type: ignore
+    if add_fault is AckTwice:
+        clients.Worker = LateWorker
 
 if __name__ == "__main__":
     sys.exit(main())

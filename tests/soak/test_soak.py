@@ -129,7 +129,9 @@ def test_it_fails_when_the_client_is_broken(tmp_path: Path, broken: str, rules: 
     groups = ("--groups", "80") if broken == "remove-limit" else ()
     # Another worker could end the starvation early.
     alone = ("--workers", "1", "--subscribers", "0", "--kill-every", "0", "--backlog", "600") * (broken == "starve")
-    done = soak(tmp_path, "q.db", *groups, *alone, **{VARIABLE: broken})
+    # The worker that acknowledges late must live until then.
+    spared = ("--kill-every", "0") * (broken == "ack-twice")
+    done = soak(tmp_path, "q.db", *groups, *alone, *spared, **{VARIABLE: broken})
     assert done.returncode == 1, done.stdout
     assert "Failed after " in done.stdout
     for rule in rules.split():
