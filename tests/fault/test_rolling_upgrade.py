@@ -6,6 +6,7 @@ The new binary is RQFAST_RQLITED_NEXT, else `rqlited-next` on PATH.
 from __future__ import annotations
 
 import asyncio
+import filecmp
 import os
 import shutil
 from collections.abc import Iterator
@@ -17,7 +18,7 @@ import pytest
 from rqfast.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
-from tests.cluster import Cluster, Node
+from tests.cluster import Cluster, Node, find_rqlited
 from tests.contract.conftest import ClusterDatabase
 from tests.contract.views import QueueUnderTest, queue_name
 from tests.fault.recorded import Crew
@@ -31,6 +32,8 @@ def cluster() -> Iterator[Cluster]:
     """Three nodes of the version that all other tests use."""
     if NEXT is None:
         pytest.skip("no second rqlited to upgrade to: name it in RQFAST_RQLITED_NEXT or put rqlited-next on PATH")
+    if filecmp.cmp(NEXT, find_rqlited(), shallow=False):
+        pytest.skip("the tests already use the next rqlited: name an older one in RQFAST_RQLITED")
     with Cluster(3) as cluster:
         yield cluster
 
