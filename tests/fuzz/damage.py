@@ -50,8 +50,11 @@ def _spoilt(at: int, value: Any) -> Change:
     """Replace the rows of one result with invalid ones."""
 
     def change(results: list[Any]) -> list[Any]:
-        with_rows = [place for place, one in enumerate(results) if one.get("values")] or [0]
-        place = with_rows[at % len(with_rows)]
+        with_rows = [place for place, one in enumerate(results) if one.get("values")]
+        if not with_rows:
+            # The reply to a plain publish can have no rows. Its client reads the seq from here.
+            results[0] = results[0] | {"last_insert_id": value}
+        place = with_rows[at % len(with_rows)] if with_rows else 0
         results[place] = results[place] | {"values": [[value]] if at % 2 else value}
         return results
 

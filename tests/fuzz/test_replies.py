@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 import rqfast
 from rqfast import OutcomeUnknown, RqfastError, Unavailable
 from tests.cluster import wait_until
-from tests.fuzz.damage import damages
+from tests.fuzz.damage import _spoilt, damages
 from tests.proxy import Change, Exchange, Proxy, is_write
 from tests.selection import size
 
@@ -188,6 +188,20 @@ def test_a_client_that_opens_is_told_nonsense(queue: Queue, proxy: Proxy, damage
     ):
         other.publish("new", 1)
     assert time.monotonic() - start < HANGS
+
+
+@pytest.mark.parametrize("value", [True, {}, [[0]], "no"], ids=repr)
+def test_a_publish_refuses_a_wrong_seq_in_a_reply_without_rows(queue, hasty, proxy, value):
+    lease = prepared(queue, proxy)
+    for _ in range(2):  # Right after other publishes, the next one asks for no rows.
+        wait_until("a publish", lambda: published(hasty, lease), HANGS)
+    rule = proxy.rewrite(_spoilt(0, value), lambda exchange: True, count=None)
+    try:
+        with pytest.raises((OutcomeUnknown, Unavailable)):
+            hasty.publish("new", 1)
+    finally:
+        rule.remove()
+    wait_until("the client to come back", lambda: published(hasty, lease), HANGS)
 
 
 def test_a_packed_reply_is_not_unpacked(queue: Queue, proxy: Proxy) -> None:
