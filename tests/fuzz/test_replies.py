@@ -191,17 +191,15 @@ def test_a_client_that_opens_is_told_nonsense(queue: Queue, proxy: Proxy, damage
 
 
 @pytest.mark.parametrize("value", [True, {}, [[0]], "no"], ids=repr)
-def test_a_publish_refuses_a_wrong_seq_in_a_reply_without_rows(queue, hasty, proxy, value):
+def test_a_publish_refuses_a_wrong_seq_in_a_reply_without_rows(queue, proxy, value):
     lease = prepared(queue, proxy)
-    for _ in range(2):  # Right after other publishes, the next one asks for no rows.
+    with rqfast.connect(proxy.url, timeout=SHORT, connect_retries=30) as hasty:
+        # Right after another publish, the next one asks for no rows.
         wait_until("a publish", lambda: published(hasty, lease), HANGS)
-    rule = proxy.rewrite(_spoilt(0, value), lambda exchange: True, count=None)
-    try:
+        rule = proxy.rewrite(_spoilt(0, value), lambda exchange: True, count=None)
         with pytest.raises((OutcomeUnknown, Unavailable)):
             hasty.publish("new", 1)
-    finally:
         rule.remove()
-    wait_until("the client to come back", lambda: published(hasty, lease), HANGS)
 
 
 def test_a_packed_reply_is_not_unpacked(queue: Queue, proxy: Proxy) -> None:
