@@ -27,8 +27,8 @@ def used(view: View) -> None:
 # -- several queues --------------------------------------------------------------------------------------
 
 
-def test_two_dozen_queues_in_one_file(tmp_path):
-    names = [f"q{number}" for number in range(24)]
+def test_sixty_queues_in_one_file(tmp_path):
+    names = [f"q{number}" for number in range(60)]
     for name in names:
         with rqfast.connect(tmp_path / "q.db", queue=name) as queue:
             queue.publish("g", name)
