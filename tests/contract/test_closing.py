@@ -2,12 +2,15 @@
 
 import asyncio
 import gc
+import socket
 import sys
+import warnings
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from rqfast import Closed, connect, connect_async
+from rqfast import AsyncRqliteTransport, CallFuture, Closed, connect, connect_async
 from tests.contract.views import Queue, run_async
 
 
@@ -63,3 +66,40 @@ def test_a_closed_queue_is_freed_without_python_code(tmp_path: Path) -> None:
         sys.setprofile(None)
         gc.callbacks[:] = callbacks
     assert called == []
+
+
+@pytest.fixture
+def silent_url() -> Iterator[str]:
+    """The URL of a server that accepts connections and never answers."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        yield f"http://127.0.0.1:{server.getsockname()[1]}"
+
+
+def test_closing_ends_an_opening_that_gets_no_answer(silent_url: str) -> None:
+
+    async def script() -> None:
+        transport = AsyncRqliteTransport(silent_url, timeout=60)
+        publish = transport.publish("g", 1)
+        await transport.close()
+        assert isinstance(publish.exception(), Closed)
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    asyncio.run(script())
+
+
+def test_a_program_that_gives_up_on_close_leaves_no_session_open(silent_url: str) -> None:
+    """`asyncio.run` then cancels the closing."""
+
+    async def script() -> CallFuture[int]:
+        transport = AsyncRqliteTransport(silent_url)
+        publish = transport.publish("g", 1)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(transport.close(), 0.1)
+        return publish
+
+    gc.collect()
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        assert isinstance(asyncio.run(script()).exception(), Closed)
+        gc.collect()
+    assert [str(one.message) for one in caught] == []

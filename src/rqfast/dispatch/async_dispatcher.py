@@ -544,11 +544,16 @@ class Dispatcher:
         if self._loop not in (None, asyncio.get_running_loop()) and self._loop_pid != os.getpid():
             # After a fork, the calls, leases and sockets belong to the parent.
             return
-        await self.waiting_claims.close()
-        await self.claim_ahead.close()
-        await self.timers.close()
-        await self._drain(time.monotonic() + timeout)
-        await self._backend.close()
+        try:
+            await self.waiting_claims.close()
+            await self.claim_ahead.close()
+            await self.timers.close()
+            await self._drain(time.monotonic() + timeout)
+            await self._backend.close()
+        except asyncio.CancelledError:
+            # The loop ends, and cancels all its tasks. The connections must still close.
+            await self._backend.close()
+            raise
         self._finalizer.detach()
 
     async def _drain(self, deadline: float) -> None:
@@ -570,7 +575,7 @@ class Dispatcher:
                 await asyncio.sleep(0)
                 continue
             await asyncio.wait(tasks, timeout=deadline - time.monotonic(), return_when=asyncio.FIRST_COMPLETED)
-        await cancel_tasks(*(task for _, task in self._in_flight.values()), *self._background_tasks)
+        await cancel_tasks(*(task for _, task in self._in_flight.values()), *self._background_tasks, self._opening)
         self._stopped = True
         self._reject(self._batcher.drain(), Closed("the transport was closed before this call was sent"))
         if self._expiry_timer is not None:
