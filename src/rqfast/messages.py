@@ -19,6 +19,9 @@ Duration: TypeAlias = float | timedelta
 Header: TypeAlias = str | int | float | bool | None
 """The value of a header."""
 
+# The reason of a dead letter ends like this if its last claim did not start the handler.
+NOT_TRIED_AGAIN = ": not tried again"
+
 
 @loads_old_pickles
 @dataclass(frozen=True, slots=True)

@@ -115,6 +115,18 @@ work({alias!r}, mail)
     assert in_project(tmp_path, program, TASKS={alias: IN_FILE, "default": IN_FILE}) == ["own", "READY", "mail"]
 
 
+def test_a_task_whose_workers_died_counts_only_their_attempts(tmp_path: Path) -> None:
+    program = """
+result = say.enqueue("a third time")
+for dying in ("first", "second"):
+    assert task_backends["default"].transport.claim(dying, 0.01, wait=30)
+work("default", result)
+print(result.status, result.attempts)
+"""
+    backend = {**IN_FILE, "OPTIONS": {"url": "a.db", "max_attempts": 2}}
+    assert in_project(tmp_path, program, TASKS={"default": backend}) == ["FAILED 2"]
+
+
 def test_groups_work_with_the_backend_for_tests(tmp_path: Path) -> None:
     assert in_project(tmp_path, 'say.using(group="Ann").enqueue("at once")') == ["at once"]
 

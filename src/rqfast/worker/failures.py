@@ -8,6 +8,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from ..messages import NOT_TRIED_AGAIN
 from ..text import describe_exception, describe_for_log, handler_exc_info
 from .backoff import default_delay
 from .context import Context
@@ -188,7 +189,7 @@ class FailurePolicy:
             return None
         before = delivery.message.attempts - 1
         times = f"{before} time{'' if before == 1 else 's'}"
-        outcome = Dead(f"delivered {times} before, and max_attempts is {limit}: not tried again")
+        outcome = Dead(f"delivered {times} before, and max_attempts is {limit}{NOT_TRIED_AGAIN}")
         log.warning(
             "%s: not handling %s, %s", self._name, delivery, self._describe(delivery, outcome),
             extra=delivery.log_fields,

@@ -26,7 +26,7 @@ from django.tasks.signals import task_enqueued
 from ... import validation
 from ...database_url import URL_VARIABLE, parse_database_url, sqlite_path
 from ...errors import InvalidMessage
-from ...messages import FoundMessage
+from ...messages import NOT_TRIED_AGAIN, FoundMessage
 from ...redaction import redact_options, redact_url
 from ...sql.names import queue_of, table_names
 from ...sql.task_results import RESULT, RESULTS_TABLE_EXISTS, waiting_task
@@ -270,10 +270,12 @@ def _waiting(message: FoundMessage[Any]) -> dict[str, Any]:
 def _given_up(message: FoundMessage[Any]) -> dict[str, Any]:
     """Return the record of a task that became a dead letter without a result, for example because it has expired."""
     reason = ": ".join(filter(None, (message.reason, message.error)))
+    # Django counts how often the task was started, and the queue how often it was claimed.
+    starts = message.attempts - reason.endswith(NOT_TRIED_AGAIN)
     return {
         **message.event,
         "status": TaskResultStatus.FAILED,
         "finished_at": message.done_at,
-        "worker_ids": worker_ids(message.attempts),
+        "worker_ids": worker_ids(starts),
         "errors": [{"exception_class_path": "rqfast.Dead", "traceback": reason}],
     }
