@@ -270,6 +270,51 @@ def test_a_stopping_worker_waits_for_open_steps(place):
     run(scenario())
 
 
+@pytest.mark.parametrize("where", ["handler", "step", "task group"])
+@pytest.mark.parametrize("why", ["stop", "lost lease"])
+def test_a_step_in_finally_waits_for_the_attempt_that_continues(embedded_place, where, why):
+    done, works = [], asyncio.Event()
+    first, second = embedded_place.worker(grace=0, visibility=1), embedded_place.worker()
+
+    async def work(ctx):
+        if not works.is_set():
+            works.set()
+            await asyncio.Event().wait()
+        done.append("work")
+
+    async def locked(ctx):
+        await ctx.step("lock", done.append, "lock")
+        try:
+            await ctx.step("work", work, ctx)
+        finally:
+            await ctx.step("unlock", done.append, "unlock")
+
+    async def handle(order, ctx):
+        if where == "task group":
+            async with asyncio.TaskGroup() as group:
+                group.create_task(locked(ctx))
+        else:
+            await (locked(ctx) if where == "handler" else ctx.step("all", locked, ctx))
+
+    async def scenario():
+        async with embedded_place.connect() as queue:
+            await queue.publish("a", 1)
+            async with serving(first):
+                await asyncio.wait_for(works.wait(), SECONDS)
+                if why == "lost lease":
+                    await queue.pause("a")
+                    await queue.release("a")
+                    await until(lambda: first.counts.lost, "the end of the handler")
+            await queue.resume("a")
+            async with serving(second):
+                await until(lambda: second.counts.acked, "the second attempt")
+
+    for worker in (first, second):
+        worker.subscriber()(handle)
+    run(scenario())
+    assert done == ["lock", "work", "unlock"]
+
+
 def test_a_sleep_can_end_while_a_step_runs(place):
     worker = place.worker()
 

@@ -96,7 +96,7 @@ class Steps(RunningSteps):
     def _opened(self, step: StepCall) -> Iterator[StepCall | None]:
         """Keep a step open for its caller. Yield the earlier call of the step in this attempt, if there is one."""
         with self._open_lock:
-            if self.asleep is not None or (self._is_closed and step.outer not in self._open):
+            if not self._may_begin(step):
                 raise self._interruption()
             earlier = self._calls.get((step.delivery, step.name))
             if earlier is not None and not self._is_retry(step, earlier):
@@ -116,6 +116,18 @@ class Steps(RunningSteps):
         finally:
             step.task = None
             self._hold(step, -1)
+
+    def _may_begin(self, step: StepCall) -> bool:
+        """Once the attempt is over, only the rest of an open step may run.
+
+        If the worker interrupts the handler, the next attempt continues it. So a step in `finally` must wait for that.
+        """
+        if self.asleep is not None:
+            return False
+        if step.delivery.task.cancelling():
+            task = current_task()
+            return step.outer in self._open and (task is None or not task.cancelling())
+        return not self._is_closed or step.outer in self._open
 
     def _is_retry(self, step: StepCall, earlier: StepCall) -> bool:
         if earlier.is_repeatable or any(isinstance(one, StepCall) and one.is_repeatable for one in earlier.outers()):
