@@ -131,3 +131,25 @@ def test_the_rest_of_a_run_expires_when_it_goes_back(q: Queue, clock: Clock) -> 
     view.nack(first)
     assert [lease.event for lease in view.claim_run(limit=3)] == [0, 2]
     assert [(dead.event, dead.reason) for dead in view.dead_letters()] == [(1, "expired")]
+
+
+def test_leases_under_a_rate_do_not_pile_up(q: Queue) -> None:
+    """A rate counts claims. After a slow message, those that waited here would all start at once."""
+    view, other = q.open(**AHEAD), q.open()
+    view.limit("api/", rate=(4, 3600))
+    view.publish_many([(f"{name}/{n}", n) for name in ("free", "api") for n in range(4)])
+    assert view.claim("w", 3600).group_id == "free/0"
+    running = {f"free/{n}" for n in range(4)}
+    wait_until("leases to return", lambda: {one.group_id for one in other.groups(state="running")} == running)
+    assert [(one.group_id, one.attempts) for one in other.claim_many(limit=9)] == [(f"api/{n}", 1) for n in range(4)]
+
+
+def test_leases_return_when_the_queue_is_paused(q: Queue) -> None:
+    view, other = q.open(**AHEAD), q.open()
+    view.publish_many([(f"g{n}", n) for n in range(8)])
+    assert view.claim("w", 3600).event == 0
+    other.pause()
+    wait_until("leases to return", lambda: other.stats().running == 1)
+    assert view.claim("w", 3600) is None
+    other.resume()
+    assert [(one.event, one.attempts) for one in other.claim_many(limit=9)] == [(n, 1) for n in range(1, 8)]

@@ -93,7 +93,7 @@ class Dispatcher:
         self.start: Callable[[Operation], None] = self.submitter.start
         self.timers: Timers = Timers(self, backend)
         self.waiting_claims: WaitingClaims = WaitingClaims(self, backend, self._policy)
-        self.claim_ahead: ClaimAhead = ClaimAhead(self, options.claim_ahead)
+        self.claim_ahead: ClaimAhead = ClaimAhead(self, options.claim_ahead, backend.statements)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._loop_pid = 0
         self.is_open: bool = False

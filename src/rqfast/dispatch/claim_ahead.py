@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import threading
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -12,8 +13,10 @@ from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
 
 from .._core import Claim, Lease, ResultSlot, has_expired, unclaim
+from ..backends.base import Query
 from ..call_future import cancel_tasks
 from ..errors import Closed, RqfastError
+from ..sql import Statements
 
 if TYPE_CHECKING:
     from .async_dispatcher import Dispatcher
@@ -22,8 +25,14 @@ if TYPE_CHECKING:
 # How often the leases that wait are checked, in seconds.
 CHECK_INTERVAL = 0.1
 
+# How long a lease may wait under a rate, or while the queue is paused. And how often to read if that is so. In seconds.
+MAX_URGENT_WAIT, READ_INTERVAL = 0.1, 0.5
+
 # The worker, visibility, min_priority and group filter of a claim.
 Arguments = tuple[str, float, int, tuple[str, str] | None]
+
+# A lease, and the monotonic time at which it began to wait.
+Held = tuple[Lease[Any], float]
 
 
 def _arguments(claim: Claim) -> Arguments:
@@ -37,17 +46,19 @@ def _new_claim(arguments: Arguments, limit: int) -> Claim:
     return claim
 
 
-def _is_stale(lease: Lease[Any], arguments: Arguments) -> bool:
-    """Whether the message has expired, or less than half of the lease is left for the caller's work."""
-    return lease.remaining() < arguments[1] / 2 or has_expired(lease)
-
-
 class HeldLeases:
-    """Leases that wait for calls of `claim` with the same arguments. Any thread may use it, without a lock."""
+    """Leases that wait for calls of `claim` with the same arguments. Any thread may use it, without a lock.
 
-    def __init__(self, unclaim: Callable[[Lease[Any]], None]) -> None:
+    Attributes:
+        urgent_prefixes: the groups whose leases must be taken soon after their claim, or go back.
+    """
+
+    def __init__(self, unclaim: Callable[[Lease[Any]], None], statements: Statements) -> None:
         self._unclaim = unclaim
-        self._leases: dict[Arguments, deque[Lease[Any]]] = {}
+        self._statements = statements
+        self._leases: dict[Arguments, deque[Held]] = {}
+        self.urgent_prefixes: tuple[str, ...] = ()
+        self._next_read = 0.0
 
     def __bool__(self) -> bool:
         return bool(self._leases)
@@ -57,7 +68,8 @@ class HeldLeases:
 
     def add(self, arguments: Arguments, claimed: list[Lease[Any]]) -> None:
         leases = self._leases.setdefault(arguments, deque())
-        leases.extend(claimed)
+        now = time.monotonic()
+        leases.extend([(lease, now) for lease in claimed])
         if self._leases.get(arguments) is not leases:
             # Another thread has just removed it.
             self._return(leases)
@@ -67,22 +79,37 @@ class HeldLeases:
         leases = self._leases.get(arguments)
         while leases:
             try:
-                lease = leases.popleft()
+                lease, since = leases.popleft()
             except IndexError:
                 # Another thread took the last one.
                 return None
-            if not _is_stale(lease, arguments):
+            if not self._is_stale(lease, since, arguments):
                 return lease
             self._unclaim(lease)
         return None
 
+    def _is_stale(self, lease: Lease[Any], since: float, arguments: Arguments) -> bool:
+        """Whether less than half of the lease is left, or its message has expired or is urgent and late."""
+        if lease.remaining() < arguments[1] / 2 or has_expired(lease):
+            return True
+        urgent = self.urgent_prefixes
+        return bool(urgent) and time.monotonic() - since > MAX_URGENT_WAIT and lease.group_id.startswith(urgent)
+
+    def due_read(self) -> Query[tuple[str, ...]] | None:
+        """Return the query for `urgent_prefixes` if it is time to run it."""
+        if not self._leases or time.monotonic() < self._next_read:
+            return None
+        self._next_read = time.monotonic() + READ_INTERVAL
+        statement = [self._statements.operate["urgent_prefixes"]]
+        return Query(["urgent_prefixes"], [statement], lambda rows: tuple(row[0] for row in rows[0]), is_weak=True)
+
     def return_stale(self) -> None:
         """Unclaim the leases that nobody took in time."""
         for arguments, leases in self._leases.copy().items():
-            for lease in leases.copy():
-                if _is_stale(lease, arguments):
+            for lease, since in leases.copy():
+                if self._is_stale(lease, since, arguments):
                     with suppress(ValueError):  # Another thread took it.
-                        leases.remove(lease)
+                        leases.remove((lease, since))
                         self._unclaim(lease)
             if not leases:
                 self._return(self._leases.pop(arguments, leases))
@@ -91,24 +118,25 @@ class HeldLeases:
         for arguments, leases in self._leases.copy().items():
             self._return(self._leases.pop(arguments, leases))
 
-    def _return(self, leases: deque[Lease[Any]]) -> None:
+    def _return(self, leases: deque[Held]) -> None:
         with suppress(IndexError):
             while True:
-                self._unclaim(leases.popleft())
+                self._unclaim(leases.popleft()[0])
 
 
 class ClaimAhead:
     """Claims ahead on an event loop, in the background. `take` works in any thread, the rest only on the loop."""
 
-    def __init__(self, dispatcher: Dispatcher, size: int) -> None:
+    def __init__(self, dispatcher: Dispatcher, size: int, statements: Statements) -> None:
         self._dispatcher = dispatcher
         self._size = size
-        self._held = HeldLeases(self._unclaim_soon)
+        self._held = HeldLeases(self._unclaim_soon, statements)
         # None stands for a refill that is about to start.
         self._refills: dict[Arguments, asyncio.Task[None] | None] = {}
         self._to_unclaim: deque[Lease[Any]] = deque()
         self._unclaimed: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
+        self._reading: asyncio.Task[None] | None = None
 
     def take(self, like: Claim) -> Lease[Any] | None:
         """Return a lease that waits for a claim like this, or None. Claim more if few are left."""
@@ -149,7 +177,13 @@ class ClaimAhead:
 
     def _check(self) -> None:
         self._held.return_stale()
+        if (self._reading is None or self._reading.done()) and (query := self._held.due_read()):
+            self._reading = asyncio.ensure_future(self._read(query))
         self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL, self._check) if self._held else None
+
+    async def _read(self, query: Query[tuple[str, ...]]) -> None:
+        with suppress(RqfastError):  # The claims report that the database does not answer.
+            self._held.urgent_prefixes = await self._dispatcher.query(query)
 
     def _unclaim_soon(self, lease: Lease[Any]) -> None:
         self._to_unclaim.append(lease)
@@ -167,6 +201,7 @@ class ClaimAhead:
         await cancel_tasks(*self._refills.values())
         if self._timer is not None:
             self._timer.cancel()
+        await cancel_tasks(self._reading)
         self._held.return_all()
         self._start_unclaims()
 
@@ -182,7 +217,7 @@ class BlockingClaimAhead:
         self._start_writer = start_writer
         self._dispatcher = dispatcher
         self._size = size
-        self._held = HeldLeases(self._unclaim_soon)
+        self._held = HeldLeases(self._unclaim_soon, dispatcher.statements)
         self._unclaimed: ResultSlot | None = None
         self._wake: SimpleQueue[None] = SimpleQueue()
         self._is_started = self._is_idle = self._is_closed = False
@@ -212,6 +247,9 @@ class BlockingClaimAhead:
 
     def _watch(self) -> None:
         while not self._is_closed:
+            if query := self._held.due_read():
+                with suppress(RqfastError):  # The claims report that the database does not answer.
+                    self._held.urgent_prefixes = self._dispatcher.query(query)
             self._held.return_stale()
             # Set this before the test, so that leases that arrive meanwhile are not missed.
             self._is_idle = True
