@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from rqfast import ConfigError, Context, Counts, RqfastError, Unavailable, Worker
+from rqfast import ConfigError, Context, Counts, RqfastError, Unavailable, Worker, connect
 from tests.cluster import Cluster
 from tests.subscriptions.children import LONG, Child, lines
 from tests.subscriptions.place import SECONDS, Place, run, serving, until
@@ -299,6 +299,60 @@ def test_stop_during_an_outage(times: int, caplog: pytest.LogCaptureFixture) -> 
     with Cluster(1) as cluster:
         run(scenario(cluster))
     assert "to its group, its lease ends in" in caplog.text
+
+
+@posix
+@pytest.mark.cluster
+@pytest.mark.parametrize("times", [1, 2])
+def test_subscriptions_wait_for_a_frozen_node_together(times: int) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        worker = Worker(cluster.url, timeout=LONG, grace=0.5)
+        begun = asyncio.Semaphore(0)
+
+        async def handle(number: int) -> None:
+            begun.release()
+            await asyncio.sleep(LONG)
+
+        groups = [f"g{n}" for n in range(15)]
+        for group in groups:
+            worker.subscriber(group=group, name=group)(handle)
+        task = asyncio.create_task(worker.serve())
+        await worker.started()
+        for group in groups:
+            await worker.publish(group, 1)
+            await asyncio.wait_for(begun.acquire(), SECONDS)
+        cluster.nodes[0].pause()
+        for _ in range(times):
+            worker.stop()
+        done, _ = await asyncio.wait((task,), timeout=BOUND)
+        cluster.nodes[0].resume()
+        assert (await task).claimed == len(groups)
+        assert done, "the worker waited for the node"
+
+    with Cluster(1) as cluster:
+        run(scenario(cluster))
+
+
+@posix
+@pytest.mark.cluster
+def test_a_second_stop_does_not_lose_what_publish_soon_has() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        worker = Worker(cluster.url, timeout=LONG)
+        worker.subscriber(group="crm")(_nothing)
+        task = asyncio.create_task(worker.serve())
+        await worker.started()
+        cluster.nodes[0].pause()
+        await worker.transport.publish_soon("mail", 1)
+        worker.stop()
+        worker.stop()
+        await asyncio.wait((task,), timeout=3)
+        cluster.nodes[0].resume()
+        await task
+
+    with Cluster(1) as cluster:
+        run(scenario(cluster))
+        with connect(cluster.url) as queue:
+            assert queue.stats().messages == 1
 
 
 def test_a_worker_without_subscriptions() -> None:

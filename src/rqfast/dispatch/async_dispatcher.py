@@ -50,6 +50,8 @@ from .timers import Timers
 from .waiting_claims import WaitingClaims
 
 EXPIRY_INTERVAL = 0.1
+# How long closing waits for the calls that were started, in seconds.
+DRAIN_TIMEOUT = 10.0
 # A server's error text is cut to this length.
 MAX_ERROR_TEXT = 200
 
@@ -70,6 +72,7 @@ class Dispatcher:
     Attributes:
         is_open: whether the backend is open.
         closed: whether new operations are refused.
+        drain_until: the monotonic time at which closing stops waiting for calls. Any thread may make it earlier.
     """
 
     def __init__(self, backend: Backend, options: TransportOptions, *, serves_threads: bool = False) -> None:
@@ -105,6 +108,7 @@ class Dispatcher:
         self._reads: set[asyncio.Task[Any]] = set()
         self._maintain_at = time.monotonic() + STATISTICS_CLEANUP_INTERVAL
         self.closed: bool = False
+        self.drain_until: float = math.inf
         self._stopped = False
         # The loop would keep the hub's task and socket of a dropped transport.
         self._finalizer = weakref.finalize(self, backend.hub.close_soon)
@@ -537,7 +541,7 @@ class Dispatcher:
 
     # -- closing --------------------------------------------------------------------------------------------
 
-    async def close(self, timeout: float = 10.0) -> None:
+    async def close(self, timeout: float = DRAIN_TIMEOUT) -> None:
         """Finish what was started, for at most `timeout` seconds, then close the backend."""
         self.closed = True
         self.submitter.shut()
@@ -548,7 +552,8 @@ class Dispatcher:
             await self.waiting_claims.close()
             await self.claim_ahead.close()
             await self.timers.close()
-            await self._drain(time.monotonic() + timeout)
+            self.drain_until = min(self.drain_until, time.monotonic() + timeout)
+            await self._drain()
             await self._backend.close()
         except asyncio.CancelledError:
             # The loop ends, and cancels all its tasks. The connections must still close.
@@ -556,7 +561,7 @@ class Dispatcher:
             raise
         self._finalizer.detach()
 
-    async def _drain(self, deadline: float) -> None:
+    async def _drain(self) -> None:
         for read in self._reads:
             read.cancel()
         for batch, _task in self._in_flight.values():
@@ -564,7 +569,7 @@ class Dispatcher:
         if self._opening is not None and not self._has_live_operations():
             self._opening.cancel()
         while (self._in_flight or self._background_tasks or self._batcher.waiting() or self._opening) and (
-            time.monotonic() < deadline
+            time.monotonic() < self.drain_until
         ):
             tasks: list[asyncio.Task[Any]] = [task for _, task in self._in_flight.values()]
             tasks += self._background_tasks
@@ -574,7 +579,7 @@ class Dispatcher:
                 self.fill_lanes()
                 await asyncio.sleep(0)
                 continue
-            await asyncio.wait(tasks, timeout=deadline - time.monotonic(), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(tasks, timeout=EXPIRY_INTERVAL, return_when=asyncio.FIRST_COMPLETED)
         await cancel_tasks(*(task for _, task in self._in_flight.values()), *self._background_tasks, self._opening)
         self._stopped = True
         self._reject(self._batcher.drain(), Closed("the transport was closed before this call was sent"))

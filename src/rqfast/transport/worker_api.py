@@ -67,12 +67,18 @@ class WorkerApi:
         self.time_of_day: Callable[[], float] = transport._options.clock or time.time
         self.run_timers: Callable[[], Awaitable[None]] = dispatcher.timers.run
         self._admin = transport._admin
+        self._backlog = transport._backlog
         self._hooks = transport._hooks
 
     @property
     def opening_status(self) -> str:
         """What the transport waits for while it opens."""
         return self._backend.opening_status
+
+    def close_within(self, seconds: float) -> None:
+        """Limit how long closing waits for the database, unless `publish_soon` has messages. Works in any thread."""
+        if not self._backlog.pending:
+            self._dispatcher.drain_until = min(self._dispatcher.drain_until, time.monotonic() + seconds)
 
     async def close_backend(self) -> None:
         """Close the connections of a transport whose `close` was cancelled."""

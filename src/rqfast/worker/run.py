@@ -9,6 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from ..dispatch.async_dispatcher import DRAIN_TIMEOUT
 from ..hooks import HookSet
 from ..transport.aio import AsyncTransport
 from ..transport.user_sql import Database
@@ -57,6 +58,7 @@ class WorkerRun:
         self._finished = Counts()
         self._stop = asyncio.Event()
         self._stop_now = asyncio.Event()
+        self._drain_until = 0.0
         self._watching: asyncio.Task[None] | None = None
         self._error: BaseException | None = None
         self._threads = DaemonThreadPool(self.loop, f"rqfast-{worker.name}", self._count_discarded)
@@ -67,6 +69,11 @@ class WorkerRun:
     def stopping(self) -> bool:
         """Whether `stop` was called or an error ended the run."""
         return self._stop.is_set()
+
+    @property
+    def time_to_close(self) -> float:
+        """How long the transport may wait for the database after the run, which has already waited for it too."""
+        return max(CANCEL_TIMEOUT, 0.0 if self._stop_now.is_set() else self._drain_until - time.monotonic())
 
     @property
     def counts(self) -> Counts:
@@ -226,6 +233,7 @@ class WorkerRun:
     async def _shut_down(self) -> list[asyncio.Task[None]]:
         """Stop the consumers. Return the tasks of handlers that do not end."""
         deadline = time.monotonic() + self._worker.grace
+        self._drain_until = time.monotonic() + DRAIN_TIMEOUT
         if self._watching is not None:
             self._watching.cancel()
         await self.pauses.stop()
@@ -237,13 +245,13 @@ class WorkerRun:
         for consumer in self.consumers:
             consumer.cancel()
         await self._wait_ended(time.monotonic() + CANCEL_TIMEOUT)
-        tasks = [task for consumer in self.consumers for task in await consumer.abandon()]
+        abandoned = await asyncio.gather(*(consumer.abandon() for consumer in self.consumers))
         await self.lease_renewer.stop()
         self._threads.close()
         await self._heartbeat.stop(CANCEL_TIMEOUT)
         await self._call_hooks(self._worker.shutdown_hooks, max(CANCEL_TIMEOUT, deadline - time.monotonic()))
         self._finished, self.consumers = self.counts, []
-        return tasks
+        return [task for tasks in abandoned for task in tasks]
 
     async def _wait_ended(self, deadline: float) -> None:
         """Wait until all handlers have ended, or until the deadline."""

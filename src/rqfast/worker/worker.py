@@ -138,6 +138,7 @@ class Worker(OldWorker):
         self._early_stops: list[asyncio.Task[Any] | None] = []
         self._connected = False
         self._connecting: asyncio.Task[AsyncTransport[Any]] | None = None
+        self._closing: AsyncTransport[Any] | None = None
         self._lock = threading.Lock()
 
     # -- declaring ----------------------------------------------------------------------------------------
@@ -338,7 +339,7 @@ class Worker(OldWorker):
                 return await self._serve_on(transport)
         finally:
             with self._lock:
-                self._starting = False
+                self._starting, self._closing = False, None
 
     def _require_stopped(self) -> None:
         if self._run is not None or self._starting:
@@ -406,6 +407,9 @@ class Worker(OldWorker):
         finally:
             with self._lock:
                 self._run = None
+                if transport is not self._url_or_transport:
+                    self._closing = transport
+                    transport.worker_api.close_within(run.time_to_close)
 
     def stop(self) -> None:
         """Stop claiming, let handlers end within `grace`, and return the other messages to their groups.
@@ -423,6 +427,8 @@ class Worker(OldWorker):
                     asyncio.get_running_loop().call_soon(self._early_stops.pop, 0)
                 if self._connecting is not None:
                     self._connecting.get_loop().call_soon_threadsafe(self._connecting.cancel)
+                if self._closing is not None:
+                    self._closing.worker_api.close_within(CANCEL_TIMEOUT)
                 return
         try:
             run.loop.call_soon_threadsafe(run.stop)
