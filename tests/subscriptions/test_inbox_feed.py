@@ -6,7 +6,6 @@ import asyncio
 import gc
 import logging
 import time
-import warnings
 from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass
 from datetime import datetime
@@ -876,10 +875,10 @@ def test_waiting_claims_are_cancelled_when_the_loop_ends(table: Table) -> None:
     tasks: list[Any] = []
     asyncio.run(leave())
     assert waiting[0].cancelled()
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", ResourceWarning)  # The loop ended before the transport had closed its files.
-        tasks.clear()
-        gc.collect()
+    # The loop ended while the transport was closing. A connection that stayed open would cause a warning here.
+    waiting.clear()
+    tasks.clear()
+    gc.collect()
 
 
 @on_loop
