@@ -19,6 +19,7 @@ from rqfast.soak.run import run
 from tests.cli.command import call
 from tests.cluster import Cluster
 from tests.devserver import DevServer
+from tests.proxy import Proxy
 from tests.soak.faulty_clients import FAULTY_CLIENTS, VARIABLE
 
 SECONDS = 100.0
@@ -153,6 +154,13 @@ def test_it_reports_what_it_did_not_cover(tmp_path: Path) -> None:
     assert "Inconclusive after" in done.stdout and "0 lost replies, expected at least 5" in done.stdout
     assert "0 faults of the rarest kind, expected at least 1" in done.stdout
     assert "The run did not cover enough" in (tmp_path / "report" / "soak.html").read_text(encoding="utf-8")
+
+
+def test_it_waits_for_a_server_that_is_slow_at_first(tmp_path: Path, dev_server: DevServer) -> None:
+    with Proxy(dev_server.host, dev_server.port) as proxy:
+        slow = proxy.delay(2.0, reply=True)
+        check_passed(soak(tmp_path, proxy.url, "--report", "report"), tmp_path)
+        slow.wait()
 
 
 def test_an_existing_queue_is_left_alone(tmp_path: Path) -> None:

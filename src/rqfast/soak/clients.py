@@ -109,9 +109,9 @@ def _run_blocking(job: Job, journal: Journal, folder: RunFolder) -> None:
         return
 
 
-def transport_options(url: str, timeout: float) -> dict[str, Any]:
-    """Return the options of a transport whose calls have this timeout (seconds)."""
-    return parse_database_url(url).short_waits(1, timeout=timeout, busy_timeout=timeout)
+def transport_options(url: str, timeout: float, opening: float = 1) -> dict[str, Any]:
+    """Return the options of a transport whose calls and whose opening have these timeouts (seconds)."""
+    return parse_database_url(url).short_waits(round(opening), timeout=timeout, busy_timeout=timeout)
 
 
 class _Client:

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import Protocol
 
@@ -38,6 +39,8 @@ POLL_SECONDS = 0.1
 STATS_SECONDS = 2.0
 MAX_DEAD_LETTERS = 100
 OPENING_SECONDS = 30.0
+# The first answer must come sooner, because the URL may be wrong.
+FIRST_ANSWER_SECONDS = 5.0
 DEMO_BATCH = 1000
 
 
@@ -123,11 +126,11 @@ def new_queue_name(prefix: str) -> str:
 
 def create_queue(plan: Plan) -> None:
     """Create the queue. Raise SoakError if it exists, because a run must not touch the messages of others."""
-    options = transport_options(plan.url, max(plan.timeout, OPENING_SECONDS))
+    options = partial(transport_options, plan.url, max(plan.timeout, OPENING_SECONDS))
     with suppress(SchemaError):
-        connect(plan.url, queue=plan.queue, create=False, **options).close()
+        connect(plan.url, queue=plan.queue, create=False, **options(FIRST_ANSWER_SECONDS)).close()
         raise SoakError(f"queue {plan.queue!r} already exists; choose the name of a new queue")
-    with connect(plan.url, queue=plan.queue, **options) as transport:
+    with connect(plan.url, queue=plan.queue, **options(OPENING_SECONDS)) as transport:
         if plan.source is None:
             for prefix, running in RUNNING_LIMITS.items():
                 transport.limit(prefix, running, rate=MAX_RATE if prefix == LIMITED_PREFIX else None)
@@ -180,7 +183,7 @@ class _Load:
             SoakError: A process did not start, or the queue did not answer at the end.
         """
         plan = self._plan
-        options = transport_options(plan.url, plan.timeout)
+        options = transport_options(plan.url, plan.timeout, OPENING_SECONDS)
         with (
             Journal(self._folder.journal(DRIVER)) as journal,
             connect(plan.url, queue=plan.queue, create=False, **options) as transport,
