@@ -200,6 +200,7 @@ def test_a_publish_refuses_a_wrong_seq_in_a_reply_without_rows(queue, proxy, val
         with pytest.raises((OutcomeUnknown, Unavailable)):
             hasty.publish("new", 1)
         rule.remove()
+        wait_until("the client to come back", lambda: published(hasty, lease), HANGS)
 
 
 def test_a_packed_reply_is_not_unpacked(queue: Queue, proxy: Proxy) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from rqfast import ConfigError, Context, Counts, RqfastError, Unavailable, Worker, connect
+from rqfast import Closed, ConfigError, Context, Counts, RqfastError, Unavailable, Worker, connect
 from tests.cluster import Cluster
 from tests.subscriptions.children import LONG, Child, lines
 from tests.subscriptions.place import SECONDS, Place, run, serving, until
@@ -328,6 +328,37 @@ def test_subscriptions_wait_for_a_frozen_node_together(times: int) -> None:
         cluster.nodes[0].resume()
         assert (await task).claimed == len(groups)
         assert done, "the worker waited for the node"
+
+    with Cluster(1) as cluster:
+        run(scenario(cluster))
+
+
+@posix
+@pytest.mark.cluster
+@pytest.mark.parametrize("when", ["at once", "while closing"])
+def test_a_second_stop_does_not_wait_for_calls_to_time_out(when: str) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        worker = Worker(cluster.url, timeout=9)
+        worker.subscriber(group="crm")(_nothing)
+        task = asyncio.create_task(worker.serve())
+        await worker.started()
+        cluster.nodes[0].pause()
+        transport = worker.transport
+        publish = transport.publish("mail", 1)
+        worker.stop()
+        if when == "while closing":
+            await until(lambda: is_closed(transport), "the worker to close its transport")
+        worker.stop()
+        await task
+        cluster.nodes[0].resume()
+        assert "the transport was closed" in str(publish.exception())
+
+    def is_closed(transport: Any) -> bool:
+        try:
+            transport.stats().cancel()
+        except Closed:
+            return True
+        return False
 
     with Cluster(1) as cluster:
         run(scenario(cluster))

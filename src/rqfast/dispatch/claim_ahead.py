@@ -25,8 +25,11 @@ if TYPE_CHECKING:
 # How often the leases that wait are checked, in seconds.
 CHECK_INTERVAL = 0.1
 
-# How long a lease may wait under a rate, or while the queue is paused. And how often to read if that is so. In seconds.
-MAX_URGENT_WAIT, READ_INTERVAL = 0.1, 0.5
+# How long a claimed message may wait under a rate, or while the queue is paused, in seconds.
+MAX_URGENT_WAIT = 0.1
+
+# How often the rates and the pause are read while leases wait, in seconds.
+READ_INTERVAL = 0.5
 
 # The worker, visibility, min_priority and group filter of a claim.
 Arguments = tuple[str, float, int, tuple[str, str] | None]
@@ -44,6 +47,12 @@ def _new_claim(arguments: Arguments, limit: int) -> Claim:
     claim = Claim(worker, visibility, min_priority, limit, True, False, groups)
     claim.deadline = math.inf
     return claim
+
+
+def urgent_prefixes_query(statements: Statements) -> Query[tuple[str, ...]]:
+    """Return the query for the groups whose messages must start soon after their claim, or go back."""
+    statement = [statements.operate["urgent_prefixes"]]
+    return Query(["urgent_prefixes"], [statement], lambda rows: tuple(row[0] for row in rows[0]), is_weak=True)
 
 
 class HeldLeases:
@@ -89,7 +98,7 @@ class HeldLeases:
         return None
 
     def _is_stale(self, lease: Lease[Any], since: float, arguments: Arguments) -> bool:
-        """Whether less than half of the lease is left, or its message has expired or is urgent and late."""
+        """Whether the lease must go back. The caller needs at least half of it for its work."""
         if lease.remaining() < arguments[1] / 2 or has_expired(lease):
             return True
         urgent = self.urgent_prefixes
@@ -100,8 +109,7 @@ class HeldLeases:
         if not self._leases or time.monotonic() < self._next_read:
             return None
         self._next_read = time.monotonic() + READ_INTERVAL
-        statement = [self._statements.operate["urgent_prefixes"]]
-        return Query(["urgent_prefixes"], [statement], lambda rows: tuple(row[0] for row in rows[0]), is_weak=True)
+        return urgent_prefixes_query(self._statements)
 
     def return_stale(self) -> None:
         """Unclaim the leases that nobody took in time."""

@@ -15,14 +15,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
+from ..dispatch.claim_ahead import MAX_URGENT_WAIT
 from ..errors import RqfastError
 from .sources import MessageSource
 
 # Messages go back after this part of `visibility`, because another worker may have time for them.
 MAX_WAIT_FRACTION = 1 / 3
-
-# How long messages wait that must start soon after their claim, in seconds.
-MAX_URGENT_WAIT = 0.1
 
 # A slot whose messages waited too long claims nothing for some times `visibility`. So prefetching shrinks to what the
 # handlers can take. The time is random, or the same groups could be passed over in each round.

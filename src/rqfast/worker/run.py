@@ -72,7 +72,7 @@ class WorkerRun:
 
     @property
     def time_to_close(self) -> float:
-        """How long the transport may wait for the database after the run, which has already waited for it too."""
+        """How long closing the transport may wait for the database. The time spent on stopping counts too."""
         return max(CANCEL_TIMEOUT, 0.0 if self._stop_now.is_set() else self._drain_until - time.monotonic())
 
     @property

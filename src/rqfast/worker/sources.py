@@ -9,6 +9,7 @@ from copy import copy
 from typing import Any, Protocol
 
 from .._core import ClaimFuture, Lease, has_expired
+from ..dispatch.claim_ahead import urgent_prefixes_query
 from ..errors import RqfastError, SchemaError, StatementError
 from ..group_filter import GroupFilter
 from ..messages import Message, PublishItem, Step
@@ -209,8 +210,8 @@ class QueueSource(MessageSource):
         return self._transport.claim_many(worker_id, visibility, limit, min_priority, wait=wait)
 
     async def urgent_prefixes(self) -> tuple[str, ...]:
-        (rows,) = await self._api.read(["urgent_prefixes"], [[self._api.statements.operate["urgent_prefixes"]]])
-        return tuple(row[0] for row in rows)
+        query = urgent_prefixes_query(self._api.statements)
+        return query.answer(await self._api.read(query.names, query.statements))
 
     def has_expired(self, message: Lease[Any]) -> bool:
         return has_expired(message)

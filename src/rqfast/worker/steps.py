@@ -118,7 +118,7 @@ class Steps(RunningSteps):
             self._hold(step, -1)
 
     def _may_begin(self, step: StepCall) -> bool:
-        """Once the attempt is over, only the rest of an open step may run.
+        """Return whether a step may start. After the attempt is over, only one inside an open step may.
 
         If the worker interrupts the handler, the next attempt continues it. So a step in `finally` must wait for that.
         """

@@ -271,7 +271,7 @@ def _given_up(message: FoundMessage[Any]) -> dict[str, Any]:
     """Return the record of a task that became a dead letter without a result, for example because it has expired."""
     reason = ": ".join(filter(None, (message.reason, message.error)))
     # Django counts how often the task was started, and the queue how often it was claimed.
-    starts = message.attempts - reason.endswith(NOT_TRIED_AGAIN)
+    starts = message.attempts - 1 if reason.endswith(NOT_TRIED_AGAIN) else message.attempts
     return {
         **message.event,
         "status": TaskResultStatus.FAILED,
