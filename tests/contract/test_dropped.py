@@ -87,3 +87,25 @@ def test_the_program_ends_right_after_the_drop(tmp_path: Path, options: dict[str
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, timeout=60)
     assert (done.returncode, done.stderr) == (0, b"")
     check_file(path, 1)
+
+
+def end_while_claiming_ahead(path: Path, how: str) -> None:
+    gc.disable()
+    before = used()
+    for number in range(100):
+        queue = rqfast.connect(path.with_name(f"{number}.db"), claim_ahead=8)
+        queue.publish_many((f"g{n}", n) for n in range(5))
+        assert queue.claim("w", 600) is not None
+        # A thread now reads the rates. Each round ends at another moment of that.
+        time.sleep(number / 20_000)
+        if how == "close":
+            queue.close()
+        del queue
+        for thread in set(threading.enumerate()) - {threading.current_thread()}:
+            thread.join(30)
+        assert used() == before, f"round {number}"
+
+
+@pytest.mark.parametrize("how", ["drop", "close"])
+def test_a_read_of_claim_ahead_leaves_no_file_open(tmp_path: Path, how: str) -> None:
+    run(end_while_claiming_ahead, tmp_path / "q.db", how)

@@ -268,6 +268,16 @@ class BlockingSqliteDispatcher:
         """See `BlockingClaimAhead.take`."""
         return self._claim_ahead.take(call)
 
+    def query_for_claim_ahead(self, query: Query[R]) -> R:
+        """Read in the background. Closing waits for the write lock, so this read cannot leave a file open."""
+
+        def read() -> R:
+            if self._claim_ahead.is_closed:
+                raise Closed("this transport was closed")
+            return query.answer(self._database.ask(query.names, query.statements))
+
+        return self._write_lock.run(read)
+
     def _check_prefix(self, call: Claim) -> None:
         """Let a claim use the indexes for its prefix. Create them if it needs them."""
         if call.group_filter is None:

@@ -228,7 +228,8 @@ class BlockingClaimAhead:
         self._held = HeldLeases(self._unclaim_soon, dispatcher.statements)
         self._unclaimed: ResultSlot | None = None
         self._wake: SimpleQueue[None] = SimpleQueue()
-        self._is_started = self._is_idle = self._is_closed = False
+        self._is_started = self._is_idle = False
+        self.is_closed: bool = False
 
     def take(self, like: Claim) -> Lease[Any] | None:
         """Return a lease for a claim like this, and claim more if none waits. None means that no message was found."""
@@ -254,10 +255,10 @@ class BlockingClaimAhead:
         return leases[0] if leases else None
 
     def _watch(self) -> None:
-        while not self._is_closed:
+        while not self.is_closed:
             if query := self._held.due_read():
                 with suppress(RqfastError):  # The claims report that the database does not answer.
-                    self._held.urgent_prefixes = self._dispatcher.query(query)
+                    self._held.urgent_prefixes = self._dispatcher.query_for_claim_ahead(query)
             self._held.return_stale()
             # Set this before the test, so that leases that arrive meanwhile are not missed.
             self._is_idle = True
@@ -275,6 +276,6 @@ class BlockingClaimAhead:
 
     def close(self) -> None:
         """Start to unclaim all leases, and end the thread."""
-        self._is_closed = True
+        self.is_closed = True
         self._wake.put(None)
         self._held.return_all()
