@@ -153,3 +153,19 @@ def test_leases_return_when_the_queue_is_paused(q: Queue) -> None:
     assert view.claim("w", 3600) is None
     other.resume()
     assert [(one.event, one.attempts) for one in other.claim_many(limit=9)] == [(n, 1) for n in range(1, 8)]
+
+
+@pytest.mark.parametrize("seconds", [8, 16])
+@pytest.mark.parametrize("groups", [5, 8, 20])
+def test_a_slow_loop_serves_all_groups(q, clock, groups, seconds):
+    """Most leases go back unused, and their groups must not start at the end of the line each time."""
+    view = q.open(claim_ahead=8, clock=clock)
+    view.publish_many([(f"g{g}", n) for g in range(groups) for n in range(4 * groups)])
+    served = []
+    for _ in range(2 * groups):
+        lease = view.claim("w", 30, wait=30)
+        served.append(lease.group_id)
+        view.stats()  # As during real work, the claim in the background gets time to start.
+        clock.advance(seconds)
+        view.ack(lease)
+    assert len(set(served)) == groups, served

@@ -189,3 +189,34 @@ def test_a_message_that_a_stopped_handler_has_seen_does_not_expire(place):
             assert (lease.event, lease.attempts) == ("slow", 1)
 
     run(scenario())
+
+
+def test_a_slow_handler_serves_all_groups(place):
+    """While it works, all other messages go back, and free slots claim them again."""
+    clock, served = Clock(), []
+    worker = place.worker(clock=clock, visibility=3, concurrency=1)
+
+    @worker.subscriber(prefetch=50)
+    async def handle(n, ctx: Context):
+        await until(lambda: len(place.held()) == 5, "the other groups to wait")
+        before = {row for row in map(tuple, place.held()) if row[0] != ctx.group}
+
+        def are_claimed_again():
+            held = set(map(tuple, place.held()))
+            if held & before:
+                clock.advance(0.01)
+            return len(held) == 5 and not held & before
+
+        await until(are_claimed_again, "the other groups to go back")
+        await asyncio.sleep(0.05)  # The worker gets the replies of those claims.
+        served.append(ctx.group)
+        if len(set(served)) == 5 or len(served) == 10:
+            worker.stop()
+
+    async def scenario():
+        async with place.connect(clock=clock) as queue:
+            await queue.publish_many((f"g{g}", n) for g in range(5) for n in range(20))
+        await worker.serve()
+
+    run(scenario())
+    assert len(set(served)) == 5, served

@@ -17,6 +17,7 @@ from ..backends.base import Query
 from ..call_future import cancel_tasks
 from ..errors import Closed, RqfastError
 from ..sql import Statements
+from .passed_over import PassedOver
 
 if TYPE_CHECKING:
     from .async_dispatcher import Dispatcher
@@ -42,6 +43,11 @@ def _arguments(claim: Claim) -> Arguments:
     return claim.worker, claim.visibility, claim.min_priority, claim.group_filter
 
 
+def _is_old(lease: Lease[Any], arguments: Arguments) -> bool:
+    """Whether less than half of a lease is left. Then younger ones go back too, so that they cannot overtake it."""
+    return lease.remaining() < arguments[1] / 2
+
+
 def _new_claim(arguments: Arguments, limit: int) -> Claim:
     worker, visibility, min_priority, groups = arguments
     claim = Claim(worker, visibility, min_priority, limit, True, False, groups)
@@ -63,7 +69,8 @@ class HeldLeases:
     """
 
     def __init__(self, unclaim: Callable[[Lease[Any]], None], statements: Statements) -> None:
-        self._unclaim = unclaim
+        self._start_unclaim = unclaim
+        self._passed_over = PassedOver()
         self._statements = statements
         self._leases: dict[Arguments, deque[Held]] = {}
         self.urgent_prefixes: tuple[str, ...] = ()
@@ -78,13 +85,15 @@ class HeldLeases:
     def add(self, arguments: Arguments, claimed: list[Lease[Any]]) -> None:
         leases = self._leases.setdefault(arguments, deque())
         now = time.monotonic()
-        leases.extend([(lease, now) for lease in claimed])
+        first, others = self._passed_over.split(claimed)
+        leases.extendleft([(lease, now) for lease in reversed(first)])
+        leases.extend([(lease, now) for lease in others])
         if self._leases.get(arguments) is not leases:
             # Another thread has just removed it.
             self._return(leases)
 
     def take(self, arguments: Arguments) -> Lease[Any] | None:
-        """Return the oldest lease, or None."""
+        """Return the next lease, or None."""
         leases = self._leases.get(arguments)
         while leases:
             try:
@@ -93,13 +102,29 @@ class HeldLeases:
                 # Another thread took the last one.
                 return None
             if not self._is_stale(lease, since, arguments):
+                self._passed_over.remove(lease)
                 return lease
             self._unclaim(lease)
+            if _is_old(lease, arguments):
+                self._return(leases)
         return None
+
+    def take_new(self, arguments: Arguments, claimed: list[Lease[Any]]) -> Lease[Any]:
+        """Return the next one of leases that were just claimed, and add the others."""
+        first, others = self._passed_over.split(claimed)
+        lease, *rest = first + others
+        self._passed_over.remove(lease)
+        if rest:
+            self.add(arguments, rest)
+        return lease
+
+    def _unclaim(self, lease: Lease[Any]) -> None:
+        self._passed_over.add(lease)
+        self._start_unclaim(lease)
 
     def _is_stale(self, lease: Lease[Any], since: float, arguments: Arguments) -> bool:
         """Whether the lease must go back. The caller needs at least half of it for its work."""
-        if lease.remaining() < arguments[1] / 2 or has_expired(lease):
+        if _is_old(lease, arguments) or has_expired(lease):
             return True
         urgent = self.urgent_prefixes
         return bool(urgent) and time.monotonic() - since > MAX_URGENT_WAIT and lease.group_id.startswith(urgent)
@@ -115,6 +140,9 @@ class HeldLeases:
         """Unclaim the leases that nobody took in time."""
         for arguments, leases in self._leases.copy().items():
             for lease, since in leases.copy():
+                if _is_old(lease, arguments):
+                    self._return(leases)
+                    break
                 if self._is_stale(lease, since, arguments):
                     with suppress(ValueError):  # Another thread took it.
                         leases.remove((lease, since))
@@ -243,8 +271,8 @@ class BlockingClaimAhead:
             with suppress(RqfastError):
                 self._dispatcher.wait(unclaimed)
         leases = self._dispatcher.claim(_new_claim(arguments, self._size), (), None)
+        lease = self._held.take_new(arguments, leases) if leases else None
         if len(leases) > 1:
-            self._held.add(arguments, leases[1:])
             if not self._is_started:
                 self._is_started = True
                 # `close` needs it, and Python starts no threads at the end of a program.
@@ -252,7 +280,7 @@ class BlockingClaimAhead:
                 threading.Thread(target=self._watch, name="rqfast: claim_ahead", daemon=True).start()
             elif self._is_idle:
                 self._wake.put(None)
-        return leases[0] if leases else None
+        return lease
 
     def _watch(self) -> None:
         while not self.is_closed:

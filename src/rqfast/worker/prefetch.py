@@ -9,13 +9,15 @@ from __future__ import annotations
 import asyncio
 import math
 import random
-from collections import OrderedDict
+from bisect import insort
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import Any
 
 from ..dispatch.claim_ahead import MAX_URGENT_WAIT
+from ..dispatch.passed_over import PassedOver
 from ..errors import RqfastError
 from .sources import MessageSource
 
@@ -23,7 +25,7 @@ from .sources import MessageSource
 MAX_WAIT_FRACTION = 1 / 3
 
 # A slot whose messages waited too long claims nothing for some times `visibility`. So prefetching shrinks to what the
-# handlers can take. The time is random, or the same groups could be passed over in each round.
+# handlers can take. The time is random, so that these slots do not all claim again at once.
 MIN_SLEEP, MAX_SLEEP = 1.0, 4.0
 
 
@@ -34,6 +36,7 @@ class WaitingSlot:
     Attributes:
         since: when it began to wait, on the queue's clock.
         has_handler: becomes True when it may call the handler, and False when its messages went back.
+        place: the slot with the lowest one gets the next handler.
         sleep: how long it then claims nothing, in seconds.
     """
 
@@ -42,6 +45,7 @@ class WaitingSlot:
     since: float
     has_handler: asyncio.Future[bool]
     is_last_attempt: bool
+    place: float
     sleep: float = 0.0
 
 
@@ -69,7 +73,8 @@ class Prefetch:
         self._now = now
         self._unclaim = unclaim
         self._loop = asyncio.get_running_loop()
-        self._waiting: OrderedDict[WaitingSlot, None] = OrderedDict()
+        self._waiting: list[WaitingSlot] = []
+        self._passed_over = PassedOver()
         self._urgent_prefixes: tuple[str, ...] = ()
         self._reading: asyncio.Task[None] | None = None
 
@@ -81,15 +86,16 @@ class Prefetch:
         """Wait for a free handler, and call `release` after it. Return False if the messages went back instead."""
         if self._free:
             self._free -= 1
+            self._note_served(messages)
             return True
         is_last_attempt = any(message.attempts >= self._max_attempts for message in messages)
-        slot = WaitingSlot(task, messages, self._now(), self._loop.create_future(), is_last_attempt)
-        self._waiting[slot] = None
-        if is_last_attempt:
-            # If the process died now, it would become a dead letter without that attempt.
-            self._waiting.move_to_end(slot, last=False)
+        # A last attempt goes first. If the process died now, it would become a dead letter without that attempt.
+        place = -1 if is_last_attempt else min(map(self._passed_over.place, messages))
+        slot = WaitingSlot(task, messages, self._now(), self._loop.create_future(), is_last_attempt, place)
+        insort(self._waiting, slot, key=attrgetter("place"))
         try:
             if await slot.has_handler:
+                self._note_served(messages)
                 return True
         except asyncio.CancelledError:
             if slot in self._waiting:
@@ -101,14 +107,18 @@ class Prefetch:
         await asyncio.sleep(slot.sleep)
         return False
 
+    def _note_served(self, messages: list[Any]) -> None:
+        for message in messages:
+            self._passed_over.remove(message)
+
     def release(self) -> None:
         """Pass a handler to the next slot."""
         while self._waiting:
-            slot = next(iter(self._waiting))
+            slot = self._waiting[0]
             if slot.has_handler.cancelled():
                 self._return(slot)
             elif not (self._urgent_prefixes and self._return_if_late(slot, math.inf)):
-                del self._waiting[slot]
+                del self._waiting[0]
                 slot.has_handler.set_result(True)
                 return
         self._free += 1
@@ -142,7 +152,9 @@ class Prefetch:
         return bool(prefixes) and any(message.group_id.startswith(prefixes) for message in slot.messages)
 
     def _return(self, slot: WaitingSlot) -> None:
-        del self._waiting[slot]
+        self._waiting.remove(slot)
+        for message in slot.messages:
+            self._passed_over.add(message)
         self._unclaim(slot)
         if not slot.has_handler.done():
             slot.has_handler.set_result(False)
