@@ -2,8 +2,9 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, make_dataclass
-from datetime import date, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
+from enum import Enum
 from typing import Annotated, Generic, Literal, NewType, NotRequired, TypedDict, TypeVar
 from uuid import UUID
 
@@ -157,6 +158,11 @@ class Stock(TypedDict):
     left: NotRequired[int]
 
 
+Size = Enum("Size", {"SMALL": "s"})
+Answer = Enum("Answer", {"UNKNOWN": ""})
+STRICT = [date, datetime, time, Decimal, UUID, Size]
+
+
 @pytest.mark.parametrize(
     ("kind", "sent", "expected"),
     [
@@ -169,6 +175,12 @@ class Stock(TypedDict):
         (tuple[int, str], ["1", "2", "3"], (1, "2", "3")),
         (Annotated[NewType("Count", int), []], "3", 3),
         (Stock, {"left": "3"}, {"left": 3}),
+        *[(list[kind | None], ["", " ", None], [None] * 3) for kind in STRICT],
+        (Answer | None, "", Answer.UNKNOWN),
+        (date | None, " 2026-01-02 ", date(2026, 1, 2)),
+        (datetime, "2026-01-02t03:04z ", datetime(2026, 1, 2, 3, 4, tzinfo=UTC)),
+        (Decimal | None, " 1.10 ", Decimal("1.10")),
+        (UUID, f" {UUID(int=255)} ".upper(), UUID(int=255)),
         (Price, {"amount": "1.10", "weight": "2"}, Price(Decimal("1.10"), 2.0)),
     ],
 )
@@ -203,6 +215,21 @@ def test_other_text_is_undecodable(kind, texts, caplog):
     for text in texts:
         assert delivered(text, kind) == delivered({"cell": text}, row_of(kind)) == []
     assert "the payload must be" in caplog.text and "field Row.cell must be" in caplog.text
+
+
+@pytest.mark.parametrize("kind", STRICT)
+def test_a_wrong_value_is_reported_with_its_field_and_without_its_text(kind, caplog):
+    private = "4111-x"
+    for annotation, value, got in [
+        (kind, "", "empty text"),
+        (kind | None, private, "other text"),
+        (list[kind] | None, [""], "empty text"),
+        (kind, None, "NoneType"),
+    ]:
+        caplog.clear()
+        assert delivered({"cell": value}, row_of(annotation)) == []
+        assert "cannot convert field Row.cell: expected" in caplog.text and f"got {got}" in caplog.text
+        assert private not in caplog.text
 
 
 @pytest.mark.parametrize(("kind", "value"), [(timedelta, timedelta(1)), (bytes, b"a"), (list[bytes], [b"a"])])

@@ -11,14 +11,14 @@ import typing
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from datetime import date, time
-from decimal import Decimal, InvalidOperation
+from decimal import Decimal
 from typing import Any, TypeAlias
 from uuid import UUID
 
 from .._core import dump_json, load_json
 from ..errors import ConfigError
 from .pydantic_payloads import is_pydantic, pydantic_decoder
-from .text_values import Converter, text_converter
+from .text_values import Converter, WrongValue, checked, text_converter
 
 Decoder: TypeAlias = Callable[[Any], Any]
 """A function from stored text (str) or bytes to a value."""
@@ -81,10 +81,7 @@ def _convert_with_digits(convert: Callable[[Any], Any], raw: Any) -> Any:
 
 
 def _decimal(value: Any) -> Decimal:
-    try:
-        return Decimal(_digits.get().get(id(value), str(value)) if type(value) is float else str(value))
-    except InvalidOperation:
-        raise ValueError("a Decimal must be a number, or a text with a number") from None
+    return Decimal(_digits.get().get(id(value), str(value)) if type(value) is float else str(value))
 
 
 def _is_msgspec(type_: Any) -> bool:
@@ -95,9 +92,16 @@ def _is_msgspec(type_: Any) -> bool:
 def _value_converter(type_: Any, name: str, seen: Seen) -> Converter | None:
     """Return the converter of a payload or a field. It also reads numbers and booleans from text."""
     convert, parse = converter_of(type_, seen), text_converter(type_, name)
-    if convert is None or parse is None:
-        return convert or parse
-    return lambda value: convert(parse(value))
+    if convert is None:
+        return parse
+
+    def make(value: Any) -> Any:
+        try:
+            return convert(value if parse is None else parse(value))
+        except WrongValue as error:
+            raise ValueError(f"cannot convert {name}: {error}") from None
+
+    return make
 
 
 def _field_converters(type_: type, hints: dict[str, Any], seen: Seen) -> dict[str, Converter]:
@@ -148,13 +152,14 @@ def _class(type_: Any, seen: Seen) -> Callable[[Any], Any]:
     if typing.is_typeddict(type_):
         return _typed_dict(type_, seen)
     if isinstance(type_, type) and issubclass(type_, date | time):
-        return type_.fromisoformat
+        example = "2026-01-31" if issubclass(type_, date) else "14:30"
+        return checked(lambda text: type_.fromisoformat(str.strip(text).upper()), f"ISO 8601 text such as {example}")
     if isinstance(type_, type) and issubclass(type_, enum.Enum):
-        return type_
+        return checked(type_, f"a value of {type_.__name__}")
     if type_ is Decimal:
-        return _decimal
+        return checked(_decimal, "a number such as 1.5")
     if type_ is UUID:
-        return lambda value: UUID(str(value))
+        return checked(lambda value: UUID(str(value).strip().lower()), "a UUID")
     if _is_msgspec(type_):
         import msgspec
 
@@ -179,7 +184,18 @@ def _optional(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:
             return None
         raise ConfigError(f"cannot choose between the types of {type_}; pass decode= to the subscription")
     convert = converter_of(others[0], seen)
-    return None if convert is None else lambda value: None if value is None else convert(value)
+    if convert is None:
+        return None
+
+    def make(value: Any) -> Any:
+        try:
+            return None if value is None else convert(value)
+        except WrongValue:
+            if type(value) is str and not value.strip():  # An empty cell of CSV.
+                return None
+            raise
+
+    return make
 
 
 def _collection(kind: Any, type_args: tuple[Any, ...], seen: Seen) -> Callable[[Any], Any] | None:

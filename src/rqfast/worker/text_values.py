@@ -1,4 +1,4 @@
-"""Converts text where an annotation asks for an int, a float or a bool, as in a row of CSV.
+"""Converts text where an annotation asks for an int, a float or a bool, as in a row of CSV, and reports wrong values.
 
 All other values pass unchecked, because handlers rely on getting them, such as None for a `list[int]`.
 """
@@ -20,6 +20,26 @@ _FLOAT = re.compile(r"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)(e[+-]?[0-9]+)?")
 _NOT_FINITE = re.compile(r"[+-]?(inf|infinity|nan)")
 _BOOLS = dict.fromkeys(("true", "t", "yes", "y", "1"), True) | dict.fromkeys(("false", "f", "no", "n", "0"), False)
 _EXPECTED = {int: "a whole number", float: "a number such as 1.5", bool: "true or false"}
+
+
+class WrongValue(ValueError):
+    """A value that its class refuses. The message leaves the value out, because payloads must not reach the log."""
+
+    def __init__(self, expected: str, value: Any) -> None:
+        got = f"{'other' if value.strip() else 'empty'} text" if type(value) is str else type(value).__name__
+        super().__init__(f"expected {expected}, got {got}")
+
+
+def checked(convert: Converter, expected: str) -> Converter:
+    """Return a converter that raises `WrongValue` if `convert` refuses a value."""
+
+    def make(value: Any) -> Any:
+        try:
+            return convert(value)
+        except (ValueError, TypeError, ArithmeticError):
+            raise WrongValue(expected, value) from None
+
+    return make
 
 
 def text_converter(type_: Any, name: str) -> Converter | None:
