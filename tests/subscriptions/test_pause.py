@@ -95,6 +95,22 @@ def test_a_pause_is_kept_over_a_restart(place: Place) -> None:
     run(scenario())
 
 
+def test_a_worker_logs_once_that_a_subscription_is_paused(place, caplog):
+    async def scenario():
+        first, second = Two(place).worker, Two(place).worker
+        async with serving(first):
+            await first.pause("one")
+            await first.pause("one")
+        async with serving(second):
+            await second.resume("one")
+            await second.resume("two")
+
+    caplog.set_level("INFO", "rqfast.worker")
+    run(scenario())
+    paused = "one: paused in all queues of this database; worker.resume('one') ends this"
+    assert [text for text in caplog.messages if "resume" in text] == [paused, paused, "one: resumed"]
+
+
 def test_a_pause_does_not_affect_running_handlers(place: Place) -> None:
     async def scenario() -> None:
         worker = place.worker()

@@ -54,10 +54,7 @@ class Pauses:
 
     def _apply(self, paused: set[str]) -> None:
         for consumer in self._consumers:
-            if consumer.name in paused:
-                consumer.pause()
-            else:
-                consumer.resume()
+            _set_paused(consumer, consumer.name in paused)
 
     async def _read(self) -> set[str]:
         """Return the names of the paused subscriptions."""
@@ -71,4 +68,15 @@ class Pauses:
         self._changes += 1
         for consumer in self._consumers:
             if consumer.name == name:
-                getattr(consumer, method)()
+                _set_paused(consumer, method == "pause")
+
+
+def _set_paused(consumer: Consumer, is_paused: bool) -> None:
+    if is_paused == consumer.paused:
+        return
+    if is_paused:
+        consumer.pause()
+        log.info("%s: paused in all queues of this database; worker.resume(%r) ends this", consumer.name, consumer.name)
+    else:
+        consumer.resume()
+        log.info("%s: resumed", consumer.name)
