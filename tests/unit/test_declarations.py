@@ -423,8 +423,12 @@ def test_decoding(wanted: Any, raw: str, expected: Any) -> None:
         (Order, '{"number": 3, "lines": [7]}', "the payload must be a JSON object for Line, got int"),
         (Change, '{"customer": 1}', "the payload must have all fields of Change, but line is missing"),
         (Change, "null", "the payload must be a JSON object for Change"),
-        (Kind, '"newer"', "newer"),
-        (datetime, '"yesterday"', "yesterday"),
+        (Kind, '"newer"', "^cannot convert the payload: expected a value of Kind, got other text$"),
+        (
+            datetime,
+            '"yesterday"',
+            "^cannot convert the payload: expected ISO 8601 text such as [-0-9]+, got other text$",
+        ),
         (dict, "{", "unexpected end"),
     ],
 )
