@@ -210,7 +210,7 @@ def test_a_slow_handler_serves_all_groups(place):
         await until(are_claimed_again, "the other groups to go back")
         await asyncio.sleep(0.05)  # The worker gets the replies of those claims.
         served.append(ctx.group)
-        if len(set(served)) == 5 or len(served) == 10:
+        if len(set(served)) == 5 or len(served) == 7:
             worker.stop()
 
     async def scenario():
