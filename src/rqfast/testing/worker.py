@@ -11,7 +11,7 @@ from typing import Any, Self, TypeVar
 
 from .. import validation
 from ..dispatch import notify
-from ..dispatch.blocking_loop import LoopThread
+from ..dispatch.loop_thread import LoopThread
 from ..errors import ConfigError, RqfastError, SchemaError
 from ..inbox.publish import table_key
 from ..inbox.table import Inbox, as_address

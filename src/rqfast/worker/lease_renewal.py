@@ -12,7 +12,7 @@ import logging
 from collections.abc import Sequence
 from typing import Any
 
-from ..dispatch.blocking_loop import LoopThread
+from ..dispatch.loop_thread import LoopThread
 from ..errors import RqfastError
 from ..transport.aio import AsyncTransport
 from .consumer import Consumer
