@@ -12,20 +12,24 @@ I/O, starts no threads and reads no clock. Sending, waiting and retrying are in 
 cimport cython
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_INCREF
+from libc.limits cimport LLONG_MAX
+from libc.math cimport INFINITY
+from libc.stdint cimport uint64_t
 
 cdef extern from "Python.h":
     PyObject* PyDict_GetItemWithError(object mapping, object key) except? NULL
     long PyLong_AsLongAndOverflow(object value, int* overflow) except? -1
 
 import re
+from collections import deque
 from copy import copy as copy_error
 from types import GenericAlias
 
 import orjson
 
 from rqfast.errors import (
-    Closed, DuplicateMessage, InvalidMessage, LeaseLost, MalformedReply, OutcomeUnknown, OutOfOrder, StatementError,
-    TransactionRefused, Unavailable,
+    Closed, ConfigError, DuplicateMessage, InvalidMessage, LeaseLost, MalformedReply, NoResults, OutcomeUnknown, OutOfOrder,
+    RqfastError, SchemaError, StatementError, TransactionRefused, Unavailable,
 )
 
 cdef object _dumps = orjson.dumps
@@ -38,6 +42,9 @@ include "core/lease.pxi"
 include "core/operations.pxi"
 include "core/transaction.pxi"
 include "core/publish_arguments.pxi"
+include "core/streams.pxi"
+include "core/bookmark.pxi"
+include "core/row_stream.pxi"
 include "core/json_rows.pxi"
 include "core/admin.pxi"
 include "core/request.pxi"

@@ -43,7 +43,11 @@ cdef class ReplySummary:
 
 @cython.final
 cdef class Batch:
-    """A request with settlements, publishes and claims, in this order, or with one admin operation."""
+    """A request with settlements, publishes and claims, in this order, or with one admin operation.
+
+    Attributes:
+        since: when the database last made progress for it, on the dispatcher's clock.
+    """
 
     cdef readonly int lane
     cdef readonly Py_ssize_t rows
@@ -65,9 +69,11 @@ cdef class Batch:
     cdef public object cleanup_priority
     cdef readonly ReplySummary outcome
     cdef bint has_dependents
+    cdef public double since
 
-    def __init__(self, int lane=0):
+    def __init__(self, int lane=0, double since=0.0):
         self.lane = lane
+        self.since = since
         self.acks = []
         self.others = []
         self.publishes = []
@@ -181,20 +187,46 @@ cdef class Batch:
         for call in self.calls():
             call._set_deadline(deadline)
 
-    def all_expired(self, double now):
-        """Return whether every waiting caller is past its deadline."""
+    def all_expired(self, double now, double grace=0.0):
+        """Return whether every waiting caller is past its deadline. No message is before `grace`."""
         cdef Operation call
         for call in self.calls():
-            if call.deadline > now and (call.future is not None or call.many is not None) and not call._is_abandoned():
+            if call._has_caller() and not call._is_late(now, grace):
                 return False
         return True
+
+    @property
+    def has_callers(self):
+        """True if any operation still has a caller or a stream."""
+        cdef Operation call
+        return any([call._has_caller() for call in self.calls()])
+
+    @property
+    def stream_calls(self):
+        """How many of its operations belong to streams."""
+        cdef Operation call
+        return sum([call.stream is not None for call in self.publishes + self.acks])
+
+    @property
+    def is_splittable(self):
+        """True if smaller requests can carry its messages and settlements."""
+        cdef Transaction one
+        cdef Py_ssize_t parts = len(self.acks) + len(self.others) + len(self.publishes)
+        if not parts:
+            return False
+        for one in self.transactions:
+            if one.stream is None:
+                parts += 1 - len(one.settlements) - len(one.publishes)
+        for claim_set in self.claim_sets:
+            parts += sum([(<Claim>claim).ack is None for claim in (<ClaimSet>claim_set).claims])
+        return parts > 1
 
     @property
     def is_waited_for(self):
         """True if any operation had a caller. Unclaimed leases have none."""
         cdef Operation call
         for call in self.calls():
-            if call.future is not None or call.many is not None:
+            if call.future is not None or call.many is not None or call.stream is not None:
                 return True
         return False
 
@@ -203,11 +235,20 @@ cdef class Batch:
         cdef Settlement call
         return [call.lease for call in self.others if call.op == OP_UNCLAIM and call.future is None]
 
-    def expire(self, double now, error):
-        """Fail the operations whose deadline has passed."""
+    def expire(self, double now, error, double grace=0.0):
+        """Fail the operations whose deadline has passed, and return whether there were any. See `all_expired`."""
+        cdef Operation call
+        late = [call for call in self.calls() if call._is_late(now, grace) and not call._is_abandoned()]
+        has_callers = any([call._has_caller() for call in late])
+        for call in late:
+            call._fail(_copy(error))
+        return has_callers
+
+    def reject_impatient(self, error):
+        """Fail all operations but those of streams that still wait for the database."""
         cdef Operation call
         for call in self.calls():
-            if call.deadline <= now and not call._is_abandoned():
+            if (call.stream is None or call._is_given_up()) and not call._is_abandoned():
                 call._fail(_copy(error))
 
     # -- filling ------------------------------------------------------------------------------------------
@@ -217,6 +258,7 @@ cdef class Batch:
             self.acks.append(call)
         else:
             self.others.append(call)
+        call.is_sent = True
         self.settled_seqs.add(call.lease.seq)
         self.rows += 1
         self.size += call._size()
@@ -225,6 +267,7 @@ cdef class Batch:
     cdef int add_publish(self, Publish call, bint seen=False) except -1:
         # `seen`: its group is in the batch.
         self.publishes.append(call)
+        call.is_sent = True
         if call.dedup_id is not None:
             self.dedup_ids.add(call.dedup_id)
         if not seen and call.group not in self.publish_groups:
@@ -532,6 +575,7 @@ cdef class Batch:
         for call in self.publishes:
             _preload_operations(self.publishes, pos)
             if known and pos in known:
+                call.is_duplicate = known[pos] != base + 1 + pos
                 call._succeed(known[pos])
             else:
                 call._succeed(base + 1 + pos)

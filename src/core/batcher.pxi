@@ -57,11 +57,12 @@ cdef class Batcher:
     some. Then the server handles one request while the callers of the other run. With fewer, a second request costs more.
     A batch ends at `max_rows` rows or `max_size` bytes.
     An admin operation has its own request, after all earlier operations have ended. Later ones wait for it.
+    It fails the operations that `streams` refuses, before any of them gets into a batch.
     """
 
     cdef readonly int lanes
     cdef readonly Py_ssize_t max_rows
-    cdef readonly Py_ssize_t max_size
+    cdef public Py_ssize_t max_size
     cdef readonly Py_ssize_t split_threshold
     cdef Py_ssize_t limit
     cdef dict group_lanes
@@ -78,8 +79,11 @@ cdef class Batcher:
     cdef bint admin_is_running
     cdef long long batch_number
     cdef long long sequence
+    cdef Streams streams
 
-    def __init__(self, int lanes, Py_ssize_t max_rows, Py_ssize_t max_size, Py_ssize_t split_threshold=256):
+    def __init__(self, int lanes, Py_ssize_t max_rows, Py_ssize_t max_size, Py_ssize_t split_threshold=256,
+                 Streams streams=None):
+        self.streams = Streams() if streams is None else streams
         self.lanes = lanes
         self.max_rows = max_rows
         self.split_threshold = split_threshold
@@ -126,14 +130,36 @@ cdef class Batcher:
         self._add(call)
 
     def take_in(self, arrived):
-        """Move all operations of a deque here.
+        """Move all operations of a deque here, and the lists that a `RowStream` has handed over.
 
         No signal can interrupt this C code, so no operation is lost on the way.
         """
         while arrived:
-            self._add(arrived.popleft())
+            entry = arrived.popleft()
+            if type(entry) is list:
+                self._add_rows(entry)
+            else:
+                self._add(entry)
+
+    cdef int _add_rows(self, list rows) except -1:
+        cdef Bookmark bookmark = _bookmark_of(rows[0])
+        if bookmark is not None:
+            bookmark.ready.extend(rows)
+            return self._continue_import(bookmark)
+        for call in rows:
+            self._add(call)
+        return 0
+
+    cdef int _continue_import(self, Bookmark bookmark) except -1:
+        cdef Transaction chunk = bookmark._next_chunk(self.max_rows, self.max_size)
+        return 0 if chunk is None else self._add(chunk)
 
     cdef int _add(self, Operation call) except -1:
+        if self.streams.fences or call.stream is not None:
+            self._remove_refused()
+            self.streams._forget_fences(call)
+            if call._is_abandoned() or self.streams._refuses(call):
+                return 0
         self.sequence += 1
         call.sequence = self.sequence
         if self.barrier or call.kind == IS_ADMIN:
@@ -192,6 +218,8 @@ cdef class Batcher:
             self.group_lanes[group] = group_lane
         group_lane.count += 1
         call.group_lane = group_lane
+        # The garbage collector would scan it repeatedly while it waits.
+        PyObject_GC_UnTrack(call)
         if call.kind == IS_PUBLISH and (<Publish>call).key is not None:
             self._follow_key(<Publish>call)
         return group_lane
@@ -335,6 +363,7 @@ cdef class Batcher:
     def next_batch(self, int lane):
         """Return a batch for a free lane, or None if it has no work."""
         cdef Batch batch
+        self._remove_refused()
         if self.blocked and lane == 0:
             self._release_blocked()
             batch = self._take_admin()
@@ -353,11 +382,12 @@ cdef class Batcher:
             if self._fill(batch, self.queues[lane], False) and not batch.exclusive and self._takes_shared(batch):
                 self._fill(batch, self.shared, True)
         if lane == 0:
-            if not batch.exclusive:
+            # A message that is larger than a request may be refused, so nothing shares its fate.
+            if not batch.exclusive and batch.size <= self.max_size:
                 self.limit = min(self.max_rows, batch.rows + (self.claims.size() + 1) // 2) if halves else self.max_rows
                 self._fill_claims(batch)
             self.last_exclusive = batch.exclusive
-        elif self._can_help() and self._take_settlements(batch):
+        elif batch.size <= self.max_size and self._can_help() and self._take_settlements(batch):
             self._fill_claims(batch)
         if not batch.rows:
             return None
@@ -430,18 +460,33 @@ cdef class Batcher:
         cdef OperationQueue queue = self.queues[batch.lane]
         cdef ClaimSet claim_set
         cdef Claim claim
-        single = [call for call in batch.acks + batch.others + batch.publishes if not (<Operation>call).in_transaction]
-        queue.items = sorted(single + batch.transactions, key=_sequence_of) + queue.items[queue.head:]
+        cdef Operation call
+        cdef Transaction one
+        cdef list kept = [], too_large = []
+        for call in batch.acks + batch.others + batch.publishes:
+            call.is_sent = False
+            if not call.in_transaction:
+                kept.append(call)
+        for one in batch.transactions:
+            (too_large if one.stream is not None and one.size > self.max_size and len(one) > 1 else kept).append(one)
+        queue.items = sorted(kept, key=_sequence_of) + queue.items[queue.head:]
         queue.head = 0
         claims = [claim for claim_set in batch.claim_sets for claim in claim_set.claims if claim.ack is None]
         self.claims.items = claims + self.claims.items[self.claims.head:]
         self.claims.head = 0
         self.dedup_ids -= batch.dedup_ids
         self.in_flight[batch.lane] = None
-        batch.acks, batch.others, batch.publishes = [], [], []
+        batch.acks, batch.others, batch.publishes, batch.transactions, batch.claim_sets = [], [], [], [], []
+        batch.dedup_ids = set()
         if batch.admin is not None:
             self.admin_is_running = False
             self.blocked.insert(0, batch.admin)
+        for one in too_large:
+            self._unpin_transaction(one)
+            _bookmark_of(one)._take_back_chunk()
+            self._continue_import(_bookmark_of(one))
+        self.streams.has_news = True
+        self._remove_refused()
 
     cdef bint _takes_shared(self, Batch batch):
         # A few publishes may join settlements and claims, which saves a commit.
@@ -459,7 +504,6 @@ cdef class Batcher:
         cdef list items = queue.items, kept = []
         cdef Py_ssize_t at = queue.head, end = len(items), size
         cdef Operation call
-        cdef Claim claim
         cdef GroupLane group_lane
         # Spread groups over the lanes. Otherwise the first lane takes a part of each and blocks the rest.
         cdef bint is_hashed = shared and batch.lane > 0 and self.lanes > 2 and end - at >= self.split_threshold
@@ -489,11 +533,8 @@ cdef class Batcher:
                 if group_lane.lane != batch.lane:
                     (<OperationQueue>self.queues[group_lane.lane]).append(call)
                     continue
-            claim = (<Settlement>call).next_claim if call.kind == IS_SETTLE else None
-            if call._is_abandoned() or (claim is not None and claim._is_abandoned()):
+            if _is_unwanted(call):
                 self._leave_lane(call)
-                if claim is not None:
-                    claim.ack = None
             elif not self._try_add(batch, call, self._refreshed(group_lane)):
                 group_lane.closed = True
                 if shared:
@@ -578,9 +619,16 @@ cdef class Batcher:
             self.in_flight[batch.lane] = None
             if batch.admin is not None:
                 self._on_admin_step(batch.admin, batch.admin.has_more_steps and not batch.admin._is_abandoned())
+            for call in batch.transactions:
+                if call.stream is not None:
+                    _bookmark_of(call)._on_chunk_ended()
+                    self._continue_import(_bookmark_of(call))
+        self._remove_refused()
 
     cdef int _leave_lane(self, Operation call) except -1:
         cdef GroupLane group_lane = call.group_lane
+        if not PyObject_GC_IsTracked(call):
+            PyObject_GC_Track(call)
         group_lane.count -= 1
         if group_lane.count == 0:
             del self.group_lanes[group_lane.group]
@@ -621,48 +669,62 @@ cdef class Batcher:
                 self.finish(batch)
         return found
 
-    def expire(self, double now, double default_deadline=0.0):
-        """Remove and return waiting operations whose deadline has passed. They were never sent.
+    def expire(self, double now, double default_deadline=0.0, double grace=0.0):
+        """Remove and return waiting operations whose deadline has passed. They were not applied.
 
-        Those without a deadline get `default_deadline`.
+        Those without a deadline get `default_deadline`. No message expires before `grace`.
         """
-        cdef OperationQueue queue
         cdef Operation call
-        if default_deadline:
-            for queue in (self.shared, self.claims, *self.queues):
-                for call in queue.items[queue.head:]:
-                    call._set_deadline(default_deadline)
-            for call in self.blocked:
+        self._remove_refused()
+        found = set()
+        for call in self._waiting_calls():
+            if default_deadline:
                 call._set_deadline(default_deadline)
-        found = self._expired(self.shared, now, True) + self._expired(self.claims, now, False)
-        for queue in self.queues:
-            found += self._expired(queue, now, False)
-        if self.blocked:
-            late = [call for call in self.blocked if (<Operation>call).deadline <= now]
-            if late:
-                self.blocked = [call for call in self.blocked if (<Operation>call).deadline > now]
-                self._release_blocked()
-                found += late
-        return found
+            if call._is_late(now, grace):
+                found.add(call)
+        return self._remove(found)
 
-    cdef list _expired(self, OperationQueue queue, double now, bint shared):
-        # Operations are not sorted by deadline, because some came from another queue.
-        cdef list found = [], kept = []
-        cdef Py_ssize_t at, end = len(queue.items)
+    def limit_deadlines(self, double deadline):
+        """Let no waiting operation have a later deadline, except those of streams."""
         cdef Operation call
-        for at in range(queue.head, end):
-            if (<Operation>queue.items[at]).deadline <= now:
-                break
-        else:
+        for call in self._waiting_calls():
+            if call.stream is None and not 0 < call.deadline < deadline:
+                call.deadline = deadline
+
+    cdef int _remove_refused(self) except -1:
+        # Fail the calls that were given up or are behind a fence. Each failure may stop further calls.
+        cdef Operation call
+        while self.streams.has_news:
+            self.streams.has_news = False
+            self._remove({call for call in self._waiting_calls() if _is_unwanted(call) or self.streams._refuses(call)})
+        return 0
+
+    cdef list _waiting_calls(self):
+        cdef OperationQueue queue
+        cdef list found = []
+        for queue in (self.shared, self.claims, *self.queues):
+            found += queue.items[queue.head:]
+        return found + self.blocked
+
+    cdef list _remove(self, set calls):
+        # Remove these waiting operations, and return them in the order of the queues.
+        cdef OperationQueue queue
+        cdef list found = [], kept
+        if not calls:
             return found
-        for at in range(queue.head, end):
-            call = <Operation>queue.items[at]
-            if call.deadline <= now:
-                found.append(call)
-                self._unbind(call, shared)
-            else:
-                kept.append(call)
-        queue.cut(end, kept)
+        for queue in (self.shared, self.claims, *self.queues):
+            kept = []
+            for call in queue.items[queue.head:]:
+                if call in calls:
+                    found.append(call)
+                    self._unbind(call, queue is self.shared)
+                else:
+                    kept.append(call)
+            queue.cut(len(queue.items), kept)
+        if not calls.isdisjoint(self.blocked):
+            found += [call for call in self.blocked if call in calls]
+            self.blocked = [call for call in self.blocked if call not in calls]
+            self._release_blocked()
         return found
 
     cdef int _unbind(self, Operation call, bint shared) except -1:
@@ -681,6 +743,19 @@ cdef bint _can_merge(Settlement call, GroupLane other):
     if call.op != other.other_op or not call.lease._run_id or call.lease.token != other.other_token:
         return False
     return call.op == OP_EXTEND or call.op == OP_DEAD or (call.many is not None and <PyObject*>call.many == other.other_many)
+
+
+cdef bint _is_unwanted(Operation call) except -1:
+    # True if its caller has left. A settlement ends with the claim that it belongs to.
+    cdef Claim claim = (<Settlement>call).next_claim if call.kind == IS_SETTLE else None
+    if claim is not None and claim._is_abandoned():
+        claim.ack = None
+        return True
+    return call._is_abandoned()
+
+
+cdef Bookmark _bookmark_of(Operation row):
+    return (<RowStream?>row.stream).bookmark
 
 
 def _sequence_of(Operation call):

@@ -186,9 +186,7 @@ cdef class _Callback:
         return hash(self.callback)
 
 
-# The garbage collector ignores it: see Operation.
 @cython.final
-@cython.no_gc
 @cython.freelist(1024)
 @cython.nonecheck(True)
 cdef class _Awaiting:

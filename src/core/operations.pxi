@@ -10,6 +10,14 @@ cdef enum:
 
 cdef tuple _OPERATION_NAMES = ("ack", "nack", "nack", "defer", "extend", "dead-letter", "unclaim")
 
+# Each operation gets the next number, so the numbers show which call was made first.
+cdef long long _calls_made = 0
+
+
+def calls_made():
+    """Return the number of the last operation that was made in this process."""
+    return _calls_made
+
 
 cdef class ResultSlot:
     """The result of an operation, like a future without an event loop.
@@ -56,15 +64,18 @@ cdef class ResultSlot:
 cdef class DeferredResult(ResultSlot):
     """A result for a future that another thread completes. It is added to `outbox` once it is set.
 
-    `wake` (optional) is called if the outbox was empty.
+    `wake` (optional) is called if the outbox was empty. That thread sets `is_delivered`.
     """
 
     cdef readonly object future
+    cdef Operation call
     cdef object outbox
     cdef object wake
+    cdef public bint is_delivered
 
-    def __init__(self, future, outbox, wake=None):
+    def __init__(self, future, Operation call not None, outbox, wake=None):
         self.future = future
+        self.call = call
         self.outbox = outbox
         self.wake = wake
 
@@ -78,9 +89,18 @@ cdef class DeferredResult(ResultSlot):
         self.error = error
         self._put()
 
+    def cancel(self):
+        """Withdraw its operation. Return False if that is in flight or has its result."""
+        if self._done or self.call.is_sent:
+            return False
+        self._done = self.is_delivered = True
+        self.call = None
+        return True
+
     cdef int _put(self) except -1:
         was_empty = self.wake is not None and not self.outbox
         self._done = True
+        self.call = None
         self.outbox.append(self)
         if was_empty:
             self.wake()
@@ -147,14 +167,14 @@ cdef class GroupLane:
     cdef PyObject* other_many
 
 
-# The garbage collector ignores operations, or it would scan them repeatedly while they wait. They are freed after
-# their callers have a result, and leave no cycles (a finished claim drops its `ack=`).
-@cython.no_gc
+# An operation is in a cycle once its error was raised, because the traceback refers to the caller's frame. So it must
+# not be `no_gc`. The batcher hides it from the garbage collector only while it waits there.
 cdef class Operation:
     """What one caller asked for, with its future and its deadline.
 
     `future` is None if nobody waits, as for an unclaim. In a `ResultList`, the result goes to position `pos`.
-    If `deadline` is 0.0, the timeout starts when the clock is next read.
+    If `deadline` is 0.0, the timeout starts when the clock is next read. A call of a `stream` has none.
+    `made` is its number among all operations of the process. `is_sent` is True while it is in a batch.
     """
 
     cdef public object future
@@ -166,6 +186,14 @@ cdef class Operation:
     cdef bint is_resolved
     cdef long long sequence
     cdef bint in_transaction
+    cdef Stream stream
+    cdef readonly long long made
+    cdef readonly bint is_sent
+
+    def __cinit__(self):
+        global _calls_made
+        _calls_made += 1
+        self.made = _calls_made
 
     def report_to(self, ResultList many, Py_ssize_t pos):
         """Report to position `pos` of `many`, not to a future."""
@@ -180,6 +208,20 @@ cdef class Operation:
         """Give the caller its error if it still waits."""
         self._fail(error)
 
+    def reject_caller(self, error):
+        """Reject the operation that the caller waits for. An `ack=` belongs to its claim."""
+        self._awaited()._fail(error)
+
+    @property
+    def is_wanted(self):
+        """True unless the caller was cancelled or has its result."""
+        return not self._awaited()._is_abandoned()
+
+    cdef Operation _awaited(self):
+        if self.kind == IS_SETTLE and (<Settlement>self).next_claim is not None:
+            return (<Settlement>self).next_claim
+        return self
+
     @property
     def is_abandoned(self):
         """True if the caller was cancelled or has its result."""
@@ -192,14 +234,39 @@ cdef class Operation:
     cdef bint _is_abandoned(self) except -1:
         if self.many is not None:
             return self.is_resolved or self.many.future.done()
-        return self.future is not None and self.future.done()
+        return self.is_resolved if self.future is None else self.future.done()
+
+    cdef bint _has_caller(self) except -1:
+        return (self.future is not None or self.many is not None or self.stream is not None) and not self._is_abandoned()
+
+    cdef bint _has_ended(self) except -1:
+        # True if the program can see its result.
+        if type(self.future) is DeferredResult:
+            return (<DeferredResult>self.future).is_delivered
+        return self._is_abandoned()
+
+    cdef inline bint _is_given_up(self):
+        return self.stream is not None and self.made <= self.stream.given_up_to
+
+    cdef bint _is_late(self, double now, double grace) except -1:
+        # No message is late before `grace`, because the time that it waits for others does not count.
+        cdef bint is_due = self.deadline <= now or self._is_given_up()
+        return is_due and (grace <= now or not (self.stream is not None or self._only_publishes()))
+
+    cdef bint _only_publishes(self) except -1:
+        return self.kind == IS_PUBLISH
+
+    cdef Py_ssize_t _size(self) except -1:
+        return 0
 
     cdef int _succeed(self, object value) except -1:
         if self.many is not None:
             if not self.is_resolved:
                 self.is_resolved = True
                 self.many.put(self.pos, value)
-        elif self.future is not None and not self.future.done():
+        elif self.future is None:
+            self.is_resolved = True
+        elif not self.future.done():
             self.future.set_result(value)
         return 0
 
@@ -208,13 +275,17 @@ cdef class Operation:
             if not self.is_resolved:
                 self.is_resolved = True
                 self.many.put(self.pos, error)
-        elif self.future is not None and not self.future.done():
-            self.future.set_exception(error)
+        elif not self._is_abandoned():
+            self.is_resolved = self.future is None
+            # The fence must be there before another thread can see the error.
+            if self.stream is not None:
+                self.stream._on_failure(self, error)
+            if self.future is not None:
+                self.future.set_exception(error)
         return 0
 
 
 @cython.final
-@cython.no_gc
 cdef class Publish(Operation):
     """A message to publish. Its fields are valid.
 
@@ -236,6 +307,10 @@ cdef class Publish(Operation):
     # The earlier publish with its key that it must not overtake, and the number of its own batch. -1: it has ended.
     cdef Publish follows
     cdef long long batch_number
+    # A row of `publish_many` has no future. It keeps its result, and the digest of the rows up to it.
+    cdef object seq
+    cdef bint is_duplicate
+    cdef uint64_t digest
 
     def __cinit__(self):
         self.kind = IS_PUBLISH
@@ -245,6 +320,14 @@ cdef class Publish(Operation):
         """The event as JSON text."""
         return self.data.decode()
 
+    cdef Py_ssize_t _size(self) except -1:
+        return self.size
+
+    cdef int _succeed(self, object value) except -1:
+        if not self.is_resolved:
+            self.seq = value
+        return Operation._succeed(self, value)
+
     cdef bint _has_options(self):
         # List every optional field here and in `make_simple_publish`, or it is not stored. A message with `if_waiting` has a
         # dedup id.
@@ -253,7 +336,6 @@ cdef class Publish(Operation):
 
 
 @cython.final
-@cython.no_gc
 cdef class Settlement(Operation):
     """A settlement of one lease.
 
@@ -297,7 +379,7 @@ cdef class Settlement(Operation):
         if self.next_claim is not None:
             self.next_claim._set_deadline(deadline)
 
-    cdef Py_ssize_t _size(self):
+    cdef Py_ssize_t _size(self) except -1:
         size = len(self.lease.group_id) + len(self.lease.token) + 24
         if type(self.argument) is str:
             size += len(<str>self.argument)
@@ -322,7 +404,6 @@ cdef class Settlement(Operation):
 
 
 @cython.final
-@cython.no_gc
 cdef class Claim(Operation):
     """A claim of the first message of up to `limit` groups, or of a run of up to `limit` messages.
 

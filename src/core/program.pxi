@@ -426,7 +426,7 @@ cdef class Program:
             others += request.other_count
             publishes += request.publish_count
         if publishes and (type(row[RESULT_BASE]) is not int or not 0 <= row[RESULT_BASE] < (1 << 63) - publishes):
-            raise MalformedReply("no base for the seqs")
+            raise (NoResults if row[RESULT_BASE] is None else MalformedReply)("no base for the seqs")
         if request.is_admin:
             _check_operated(row)
             return [_reply(row, 0, set(), set(), {}, [], row)]
@@ -581,7 +581,7 @@ cdef set _positions(object found, Py_ssize_t count, bint runs, bint merged):
     # list can be missing, or have positions of other requests.
     if found is None:
         if count and not merged:
-            raise MalformedReply("no verdict on the settlements")
+            raise NoResults("no verdict on the settlements")
         return set()
     if type(found) is not list:
         raise MalformedReply("the verdict on the settlements is no list")

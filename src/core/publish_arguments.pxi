@@ -153,63 +153,6 @@ cpdef Publish make_simple_publish(group_id, event, priority, delay, rank, header
     return call
 
 
-@cython.final
-cdef class PublishBuffer:
-    """Collects the items of a `publish_many` until there are enough for a request.
-
-    Args:
-        make_operation: converts an item that is not plain, given its position. Raises the error for a bad one.
-        encode: the `encode` option.
-        most, most_size: the maximum number of operations and bytes.
-    """
-
-    cdef object make_operation
-    cdef object encode
-    cdef Py_ssize_t most
-    cdef Py_ssize_t most_size
-    cdef Py_ssize_t count
-    cdef Py_ssize_t size
-    cdef list calls
-
-    def __init__(self, make_operation, encode, Py_ssize_t most, Py_ssize_t most_size):
-        self.make_operation = make_operation
-        self.encode = encode
-        self.most = most
-        self.most_size = most_size
-        self.calls = []
-
-    def fill(self, items):
-        """Take items until full. Return False if the iterator ended first."""
-        for item in items:
-            if self._put(item):
-                return True
-        return False
-
-    def put(self, item):
-        """Take one item. Return True if now full."""
-        return self._put(item)
-
-    def take(self):
-        """Remove and return the items."""
-        calls, self.calls, self.size = self.calls, [], 0
-        return calls
-
-    cdef bint _put(self, object item) except -1:
-        cdef Publish call = None
-        if type(item) is tuple and len(<tuple>item) == 2:
-            try:
-                call = make_simple_publish(
-                    (<tuple>item)[0], (<tuple>item)[1], _ZERO, _ZERO, _ZERO, None, None, None, self.encode)
-            except (TypeError, InvalidMessage):
-                call = None
-        if call is None:
-            call = self.make_operation(item, self.count)
-        self.count += 1
-        self.calls.append(call)
-        self.size += call.size
-        return len(self.calls) >= self.most or self.size >= self.most_size
-
-
 def collect_results(future, list calls not None, double deadline):
     """Deliver the results of these operations to `future` as one list."""
     cdef ResultList many = ResultList(future, len(calls))

@@ -1,7 +1,5 @@
 # Submitter: accepts operations of an async transport, with a fast path for simple ones.
 
-from libc.math cimport INFINITY
-
 cdef extern from "Python.h":
     int PY_VERSION_HEX
     PyObject* PyThreadState_GetDict()
@@ -73,6 +71,11 @@ cdef class Submitter:
         for call in calls:
             self._start(call)
 
+    def start_rows(self, list rows not None):
+        """Add the messages that a `RowStream` hands over."""
+        self.batcher._add_rows(rows)
+        self._wake()
+
     def hold_wake(self):
         """Do not call `wake` until `allow_wake`, because the caller fills the batches itself."""
         self.wake_is_due = True
@@ -83,6 +86,9 @@ cdef class Submitter:
 
     cdef int _start(self, Operation call) except -1:
         self.batcher._add(call)
+        return self._wake()
+
+    cdef inline int _wake(self) except -1:
         if not self.wake_is_due:
             self.wake_is_due = True
             self.wake()

@@ -114,12 +114,15 @@ cdef class Transaction(Operation):
         # The dedup ids that must be new, or the user's statements would run again. Those of messages with `if_waiting` are
         # always new, and the statements run whether a message with that key waits or not.
         cdef Publish publish
-        if not self.statements or self.settlements or self.reader is not None:
+        if not self.statements or self.settlements or self.reader is not None or self.stream is not None:
             return []
         return [publish.dedup_id for publish in self.publishes if publish.dedup_id is not None and not publish.if_waiting]
 
     cdef bint _has_own_result(self):
         return self.reader is not None or not (self.settlements or self.publishes)
+
+    cdef bint _only_publishes(self) except -1:
+        return not self.settlements and not self._has_own_result()
 
     cdef bint _is_abandoned(self) except -1:
         if self._has_own_result():

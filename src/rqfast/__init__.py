@@ -24,7 +24,7 @@ Public names. Each has its own help, such as help(rqfast.Transport):
     CoroutineTransport                          an AsyncTransport whose methods are `async def` functions
     Message, Lease                              a message to publish, a claimed one
     StoredMessage, FoundMessage, DeadLetter, Step, WorkerInfo, Limit,
-    GroupInfo, ScheduleInfo, Stats              what operators see
+    GroupInfo, ScheduleInfo, ImportInfo, Stats  what operators see
     Worker, Subscription, Context               run handlers, which get the message's Context
     Ack, Retry, RetryAfter, Drop, Dead          the outcomes that a handler can return (Outcome)
     Exponential, Counts, Database               back-off, message counts, SQL in start-up hooks
@@ -80,6 +80,7 @@ from .messages import (
     DeadLetter,
     FoundMessage,
     GroupInfo,
+    ImportInfo,
     Limit,
     Message,
     ScheduleInfo,
@@ -122,8 +123,9 @@ __version__ = "0.1.0"
 __all__ = [
     "Ack", "Address", "AsyncRqliteTransport", "AsyncSqliteTransport", "AsyncTransport", "Attempt", "CallFuture",
     "Closed", "Column", "ConfigError", "Context", "CoroutineTransport", "Counts", "Database", "Dead", "DeadLetter",
-    "Drop", "Event", "Exponential", "FoundMessage", "Group", "GroupInfo", "Header", "Headers", "Hooks", "Id", "Inbox",
-    "InvalidMessage", "Lease", "LeaseLost", "Limit", "LockedUntil", "Message", "OutOfOrder", "Outcome",
+    "Drop", "Event", "Exponential", "FoundMessage", "Group", "GroupInfo", "Header", "Headers", "Hooks", "Id",
+    "ImportInfo", "Inbox", "InvalidMessage", "Lease", "LeaseLost", "Limit", "LockedUntil", "Message", "OutOfOrder",
+    "Outcome",
     "OutcomeUnknown", "Payload", "Priority", "ProcessedAt", "PublishIncomplete", "Retry", "RetryAfter", "RetryAt",
     "RqfastError", "RqliteTransport", "ScheduleInfo", "SchemaError", "Sending", "SqliteTransport", "StatementError",
     "Stats", "Step", "StoredMessage", "Subscription", "Token", "Transport", "Unavailable", "Worker", "WorkerInfo",

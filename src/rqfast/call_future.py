@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from abc import ABCMeta
-from collections.abc import Awaitable, Coroutine
+from collections.abc import Awaitable, Coroutine, Generator
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
@@ -111,6 +111,38 @@ class TaskFuture(CallFuture[T]):
             self.set_exception(error)
         else:
             self.set_result(task.result())
+
+
+class NotedFuture(TaskFuture[T]):
+    """The future of a task that adds a note to its `CancelledError`. The caller gets that error, not a new one."""
+
+    __slots__ = ("_cancellation",)
+
+    def cancel(self, msg: Any | None = None) -> bool:
+        """Cancel the task once it has started, so that it can add the note."""
+        if self._task.done():
+            return False
+        self.get_loop().call_soon(self._task.cancel, msg)
+        return True
+
+    def _finish(self, task: asyncio.Future[T]) -> None:
+        try:
+            task.exception()
+        except asyncio.CancelledError as error:
+            self._cancellation = error
+        super()._finish(task)
+
+    def result(self) -> T:
+        if self.cancelled():
+            raise self._cancellation
+        return super().result()
+
+    def __await__(self) -> Generator[Any, None, T]:
+        if not self.done():
+            yield from super().__await__()
+        return self.result()
+
+    __iter__ = __await__
 
 
 async def cancel_tasks(*tasks: asyncio.Future[Any] | None) -> None:

@@ -156,6 +156,10 @@ class DiskError(Unavailable, StatementError):
         self.statement = statement
 
 
+class Undecided(OutcomeUnknown):
+    """A hub did not answer, and the file is locked. Internal: sending the batch again finds out what happened."""
+
+
 class SchemaError(RqfastError):
     """The tables of the queue are missing, incomplete, or of an unknown version."""
 
@@ -168,8 +172,9 @@ class PublishIncomplete(RqfastError):
     """`publish_many` stopped half-way. `__cause__` says why.
 
     Attributes:
-        seqs: ids of the messages that were certainly published, in order (array of 'q').
-        index: position of the first item that was not certainly published (int).
+        seqs: ids of the messages that this call certainly published, in order (array of 'q').
+        index: position of the first item that was not certainly published (int). With `resume=`, it counts the
+            skipped items too.
         unknown: how many items from this position on may have been published (int).
     """
 
@@ -202,8 +207,20 @@ class InvalidMessage(RqfastError, ValueError):
         self.item = item
 
 
+class RequestTooLarge(InvalidMessage, StatementError):
+    """A server or proxy refused a request because of its size, and it cannot be split. Internal."""
+
+    def __init__(self, message: str) -> None:
+        RqfastError.__init__(self, message)
+        self.argument, self.item, self.text, self.statement = "event", None, message, ""
+
+
 class MalformedReply(RqfastError):
     """The database sent an invalid reply. Internal: it counts as no reply."""
+
+
+class NoResults(MalformedReply):
+    """The lane's row has the number of a request, but no results. Internal: an empty request leaves such a row."""
 
 
 for _name in __all__:

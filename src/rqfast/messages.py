@@ -259,6 +259,21 @@ class FoundMessage(StoredMessage[T_co]):
 
 
 @dataclass(frozen=True, slots=True)
+class ImportInfo:
+    """How far the calls of `publish_many` with one `resume=` have come.
+
+    Attributes:
+        name: the value of `resume`.
+        stored: how many rows are stored.
+        used_at: when the name was last used, in seconds since 1970. It is kept for 30 days after that.
+    """
+
+    name: str
+    stored: int
+    used_at: float
+
+
+@dataclass(frozen=True, slots=True)
 class WorkerInfo:
     """A process that runs a `Worker`. It reports once a minute.
 

@@ -85,11 +85,6 @@ class TransportOptions:
         self.dedup_window = validation.option_seconds(self.dedup_window, "dedup_window")
 
     @property
-    def window(self) -> int:
-        """How many requests of a `publish_many` may be in flight at once."""
-        return max(1, self.max_in_flight // self.max_batch)
-
-    @property
     def decoder(self) -> Callable[[str], Any]:
         return self.decode or load_json
 

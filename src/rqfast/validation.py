@@ -194,10 +194,14 @@ def validate_exclusive(statements: Any) -> None:
         )
 
 
-def validate_atomic(statements: Any) -> None:
-    """Raise an error if `publish_many` has `with_statements=`, but not `atomic=True`."""
-    if statements:
+def validate_publish_many(atomic: Any, statements: Any, resume: Any, progress: Any) -> None:
+    """Raise an error if the options of a `publish_many` do not go together."""
+    if statements and not atomic:
         raise InvalidMessage("with_statements= needs atomic=True", "with_statements")
+    if atomic and resume is not None:
+        raise InvalidMessage("pass either atomic=True or resume=, not both", "resume")
+    if progress is not None and not callable(progress):
+        raise TypeError(f"progress must be a function that takes a number, got {type(progress).__name__}")
 
 
 def option_seconds(value: Any, option: str, *, positive: bool = True) -> float:

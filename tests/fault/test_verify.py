@@ -170,6 +170,7 @@ def test_without_a_leader_it_cannot_be_told(cluster: Cluster) -> None:
 def test_a_difference_in_any_table_or_trigger_is_found(cluster: Cluster) -> None:
     with rqfast.connect(cluster.url, queue="all") as transport:
         fill(transport)
+        transport.publish_many([("imported", 1)], resume="import")
     cluster.execute("INSERT INTO rqfast_all_workers VALUES('w',1,1,'{}')")
     cluster.execute("INSERT INTO rqfast_all_selections VALUES('w',1,'[]')")
     cluster.execute("INSERT INTO rqfast_all_tracebacks SELECT seq,'Traceback' FROM rqfast_all_dead")

@@ -66,8 +66,15 @@ class Lane(Protocol):
     def last_error(self) -> str:
         """Why the batch in flight has no result yet, "" if there was no error."""
 
+    def begin(self) -> None:
+        """Forget the last batch. The next one is in flight from now on, even before `send` runs."""
+
     async def send(self, batch: Batch) -> Reply | None:
-        """Run a batch and return the reply. Return None if it was not applied and never will be."""
+        """Run a batch and return the reply. Return None if it was not applied and never will be.
+
+        Raises:
+            Undecided: the outcome is not known yet. The same call again finds it out.
+        """
 
     def stop_waiting(self) -> None:
         """Give up the batch in flight, because no caller waits for it any more."""
@@ -91,8 +98,8 @@ class Backend(Protocol):
         statements: the SQL statements of the queue.
         lanes: the lanes. The first one takes claims and settlements.
         hub: sends requests through a hub, if there is one.
-        max_request_size: the size above which a request takes no more messages, in bytes.
         timeout: how long a call may take, in seconds.
+        outage_timeout: how long a producer waits without progress, in seconds.
         now: returns the queue's time, in seconds since 1970.
         clock: has that time, and the time of day.
         is_replicated: whether several nodes apply each statement by themselves.
@@ -103,11 +110,15 @@ class Backend(Protocol):
     statements: Statements
     lanes: Sequence[Lane]
     hub: HubClient
-    max_request_size: int
     timeout: float
+    outage_timeout: float
     is_replicated: bool
     now: Callable[[], float]
     clock: QueueClock
+
+    @property
+    def max_request_size(self) -> int:
+        """The size above which a request takes no more messages, in bytes. It can change with each request."""
 
     @property
     def opening_status(self) -> str:

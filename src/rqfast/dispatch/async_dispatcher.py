@@ -28,7 +28,9 @@ from .._core import (
     Lease,
     Operation,
     Publish,
+    Reply,
     ReplySummary,
+    RowStream,
     Settlement,
     Submitter,
     Transaction,
@@ -39,17 +41,23 @@ from .._core import (
 )
 from ..backends.base import Backend, Query, Rows
 from ..call_future import BatchedFuture, CallFuture, TaskFuture, cancel_tasks
-from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable
+from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable, Undecided
 from ..options import TransportOptions, default_worker_id
 from ..sql.migrations import STATISTICS_CLEANUP_INTERVAL
 from . import notify
 from .claim_ahead import ClaimAhead
 from .combined_results import OnLost, accurate_error, first_failure
+from .outgoing import Outgoing, log_unreported
 from .poll_policy import PollPolicy
+from .publish_soon_async import TaskOutgoing
 from .timers import Timers
 from .waiting_claims import WaitingClaims
 
 EXPIRY_INTERVAL = 0.1
+# If a timer is later than this, in seconds, the loop was blocked.
+MAX_LATENESS = 0.25
+# The delay before calls in the background are sent again to a file that refused them, in seconds.
+RETRY_DELAY = 0.05
 # How long closing waits for the calls that were started, in seconds.
 DRAIN_TIMEOUT = 10.0
 # A server's error text is cut to this length.
@@ -67,7 +75,7 @@ class Dispatcher:
     """Runs the operations of one async transport on a backend.
 
     Args:
-        serves_threads: the callers are other threads, not tasks of the loop.
+        outgoing: the streams of the callers, if they are other threads and not tasks of the loop.
 
     Attributes:
         is_open: whether the backend is open.
@@ -75,12 +83,15 @@ class Dispatcher:
         drain_until: the monotonic time at which closing stops waiting for calls. Any thread may make it earlier.
     """
 
-    def __init__(self, backend: Backend, options: TransportOptions, *, serves_threads: bool = False) -> None:
-        self._serves_threads = serves_threads
+    def __init__(self, backend: Backend, options: TransportOptions, outgoing: Outgoing | None = None) -> None:
+        self._serves_threads = outgoing is not None
         self.timeout: float = backend.timeout
         self._backend = backend
         self._policy = PollPolicy(options.max_poll)
-        self._batcher = Batcher(len(backend.lanes), options.max_batch, backend.max_request_size)
+        name = f"{backend.location} queue={options.queue!r}"
+        self.outgoing: Outgoing = outgoing or TaskOutgoing(options, backend.outage_timeout, name, self._launch)
+        self._streams = self.outgoing.streams
+        self._batcher = Batcher(len(backend.lanes), options.max_batch, backend.max_request_size, streams=self._streams)
         # The fast path. It creates the operation of a plain call in C.
         self.submitter: Submitter = Submitter(
             self._batcher,
@@ -103,6 +114,7 @@ class Dispatcher:
         self._opening: asyncio.Task[None] | None = None
         self._in_flight: dict[int, tuple[Batch, asyncio.Task[None]]] = {}
         self._expiry_timer: asyncio.TimerHandle | None = None
+        self._has_sent_later = False
         self._cleanup_priority: int | None = None
         self._background_tasks: set[asyncio.Task[None]] = set()
         self._reads: set[asyncio.Task[Any]] = set()
@@ -113,6 +125,9 @@ class Dispatcher:
         # The loop would keep the hub's task and socket of a dropped transport.
         self._finalizer = weakref.finalize(self, backend.hub.close_soon)
         self._finalizer.atexit = False
+        if outgoing is None:
+            # Nothing can close an async transport at the end of the program, but the loss must not be silent.
+            self._report = weakref.finalize(self, log_unreported, self._streams, name, os.getpid())
 
     # -- submitting operations ------------------------------------------------------------------------------
 
@@ -144,17 +159,33 @@ class Dispatcher:
 
     def submit(self, operation: Operation[R], transaction: Transaction | None = None) -> CallFuture[R]:
         """Run one operation, or the transaction that contains it."""
-        future = self.new_future()
-        self.submit_with(future, operation, transaction)
-        return future
-
-    def submit_with(self, future: Future[Any], operation: Operation, transaction: Transaction | None = None) -> None:
-        """Run one operation, or the transaction that contains it, and give the result to `future`."""
-        operation.future = future
+        future = operation.future = self.new_future()
         operation.deadline = time.monotonic() + self.timeout
         if transaction is not None:
             transaction.set_deadline(operation.deadline)
         self.start(operation if transaction is None else transaction)
+        return future
+
+    def _launch(self, operation: Operation) -> None:
+        self.start(operation)
+
+    def send_rows(self, stream: RowStream) -> None:
+        """See `Sender`."""
+        stream.hand_over(self.submitter.start_rows)
+
+    def send_rows_later(self, stream: RowStream, seconds: float) -> None:
+        """See `Sender`."""
+
+        def send() -> None:
+            self._has_sent_later = True
+            self.send_rows(stream)
+
+        asyncio.get_running_loop().call_later(seconds, send)
+
+    def needs_pause(self) -> bool:
+        """A source that lets the loop run its timers also lets it send."""
+        has_sent, self._has_sent_later = self._has_sent_later, False
+        return not has_sent
 
     def submit_all(self, operations: list[Any], transaction: Transaction | None = None) -> Future[list[Any]]:
         """Run several operations, or the transaction that they form. The result is the list of their results."""
@@ -294,6 +325,7 @@ class Dispatcher:
 
     def _begin_to_open(self) -> asyncio.Task[None]:
         if self._opening is None:
+            self.outgoing.stalled_since = min(self.outgoing.stalled_since, time.monotonic())
             self._opening = asyncio.ensure_future(self._backend.open())
             self._opening.add_done_callback(self._on_opened)
         return self._opening
@@ -306,7 +338,14 @@ class Dispatcher:
         error = task.exception()
         if error is None:
             self.is_open = True
+            self.outgoing.on_progress()
             self.fill_lanes()
+        elif isinstance(error, Unavailable) and self._streams.active and self._loop is not None:
+            # Calls in the background outlast this outage too.
+            self._batcher.limit_deadlines(math.ulp(0))
+            self.outgoing.keep_waiting(self._batcher, Batch(since=self.outgoing.stalled_since), error, error)
+            self._loop.call_later(RETRY_DELAY, self.fill_lanes)
+            self.outgoing.update()
         elif isinstance(error, RqfastError):
             self._reject(self._batcher.drain(), error)
         else:
@@ -328,8 +367,13 @@ class Dispatcher:
     def fill_lanes(self, idle: asyncio.Task[None] | None = None) -> Batch | None:
         """Send a batch over each free lane. If an `idle` task asks, return the first batch for it to send."""
         self.submitter.allow_wake()
-        if self._stopped and not self._batcher.waiting():
-            return None
+        try:
+            return self._fill_lanes(idle) if self._batcher.waiting() or not (self._stopped or self.closed) else None
+        finally:
+            if self._streams.active:
+                self.outgoing.update()
+
+    def _fill_lanes(self, idle: asyncio.Task[None] | None) -> Batch | None:
         if self._expiry_timer is None and self._loop is not None:
             self._expiry_timer = self._loop.call_later(EXPIRY_INTERVAL, self._expire_operations)
         if not self.is_open:
@@ -342,6 +386,9 @@ class Dispatcher:
             batch = self._batcher.next_batch(lane)
             if batch is None:
                 continue
+            batch.since = min(time.monotonic(), self.outgoing.stalled_since)
+            # The timer may look at the lane before its task has started.
+            self._backend.lanes[lane].begin()
             if idle is not None and first is None:
                 first, task = batch, idle
             else:
@@ -371,22 +418,22 @@ class Dispatcher:
 
     async def _run_batch(self, lane: int, batch: Batch) -> None:
         """Send a batch and give its operations their results."""
-        if time.monotonic() > self._maintain_at:
-            self._maintain_at = time.monotonic() + STATISTICS_CLEANUP_INTERVAL
-            self._run_in_background(self._maintain())
-        if lane == 0:
-            batch.cleanup_priority, self._cleanup_priority = self._cleanup_priority, None
+        self._add_upkeep(batch)
+        must_pause = False
         try:
-            reply = await self._backend.lanes[lane].send(batch)
+            reply = await self._send_until_decided(lane, batch)
+            self._batcher.max_size = self._backend.max_request_size
             if reply is None:
-                batch.reject(self._backend.unavailable("no caller waited for it any more"))
-                for lease in one_per_run(batch.given_back()):
-                    if lease.remaining():
-                        self._batcher.add(unclaim(lease))
+                self._on_not_applied(batch)
             else:
+                self.outgoing.on_progress()
                 with self._futures:
                     summary = self._backend.resolve(batch, reply)
                 self._after_commit(batch, summary)
+        except Unavailable as error:
+            self.outgoing.keep_waiting(self._batcher, batch, error, error)
+            if must_pause := batch.has_callers:
+                self._batcher.put_back(batch)
         except RqfastError as error:
             if not self._batcher.separate(batch, error):
                 batch.reject(error)
@@ -401,8 +448,50 @@ class Dispatcher:
             batch.reject(self._closed_error(lane))
             raise
         finally:
-            self._batcher.finish(batch)
-            del self._in_flight[lane]
+            self._finish(batch)
+        if must_pause:
+            await asyncio.sleep(RETRY_DELAY)
+
+    def _add_upkeep(self, batch: Batch) -> None:
+        if time.monotonic() > self._maintain_at:
+            self._maintain_at = time.monotonic() + STATISTICS_CLEANUP_INTERVAL
+            self._run_in_background(self._maintain())
+        if batch.lane == 0:
+            batch.cleanup_priority, self._cleanup_priority = self._cleanup_priority, None
+
+    async def _send_until_decided(self, lane: int, batch: Batch) -> Reply | None:
+        while True:
+            try:
+                return await self._backend.lanes[lane].send(batch)
+            except Undecided as error:
+                self.outgoing.keep_waiting(self._batcher, batch, error, self._not_sent_error())
+                self.outgoing.update()
+                if not batch.has_callers:
+                    raise
+                await asyncio.sleep(RETRY_DELAY)
+
+    def _on_not_applied(self, batch: Batch) -> None:
+        """Send the calls of a batch again if they still have callers."""
+        if batch.size > self._batcher.max_size and batch.is_splittable:
+            # The database answers, but needs smaller requests.
+            self.outgoing.on_progress()
+        else:
+            self.outgoing.stalled_since = min(self.outgoing.stalled_since, batch.since)
+        if batch.has_callers:
+            self._batcher.put_back(batch)
+            return
+        for lease in one_per_run(batch.given_back()):
+            if lease.remaining():
+                self._batcher.add(unclaim(lease))
+        batch.reject(self._backend.unavailable("no caller waited for it any more"))
+
+    def _finish(self, batch: Batch) -> None:
+        self._batcher.finish(batch)
+        del self._in_flight[batch.lane]
+        if self.outgoing.stalled_since < math.inf and not self._batcher.waiting():
+            self.outgoing.on_progress()
+        if self._streams.active:
+            self.outgoing.update()
 
     async def _maintain(self) -> None:
         try:
@@ -505,24 +594,50 @@ class Dispatcher:
 
     def _expire_operations(self) -> None:
         """Fail the operations that timed out. One timer serves all of them."""
-        self._expiry_timer = None
-        now = time.monotonic()
+        assert self._loop is not None
+        assert self._expiry_timer is not None
+        lateness, self._expiry_timer = self._loop.time() - self._expiry_timer.when(), None
+        if lateness > MAX_LATENESS:
+            self.outgoing.on_blocked(lateness)
+            for batch, _task in self._in_flight.values():
+                batch.since += lateness
+        self._take_back_unstarted()
+        if self.timeout < math.inf:
+            self._expire(time.monotonic())
+        if self._streams.active:
+            self.outgoing.update()
+        if self._in_flight or self._batcher.waiting():
+            self._expiry_timer = self._loop.call_later(EXPIRY_INTERVAL, self._expire_operations)
+
+    def _take_back_unstarted(self) -> None:
+        """Free the lanes whose task was cancelled before it could start."""
+        for batch, task in list(self._in_flight.values()):
+            if task.done():
+                self._batcher.put_back(batch)
+                self._finish(batch)
+                self._schedule()
+
+    def _expire(self, now: float) -> None:
         # Operations that arrived since the last run get their deadline now.
         deadline = now + self.timeout
-        expired = self._batcher.expire(now, deadline)
-        if expired:
-            self._reject(expired, self._backend.unavailable(f"the request was not sent within {self.timeout:g} s"))
+        since = min([now, self.outgoing.stalled_since, *(batch.since for batch, _ in self._in_flight.values())])
+        if since + self.timeout <= now:
+            self.outgoing.on_outage(self._not_sent_error())
         for number, (batch, _task) in self._in_flight.items():
-            lane = self._backend.lanes[number]
+            lane, grace = self._backend.lanes[number], batch.since + self.timeout
             batch.set_deadline(deadline)
-            is_over = batch.is_waited_for and batch.all_expired(now)
-            # If other callers still wait, the request continues and may yet be applied.
-            batch.expire(now, self._timeout_error(lane.may_be_applied or not is_over, lane.last_error))
-            if is_over:
+            is_over = batch.is_waited_for and batch.all_expired(now, grace)
+            # If other callers still wait, the request continues and may yet be applied. But the calls of streams
+            # can wait for hours, so they go into a new request.
+            can_stop = is_over or batch.stream_calls > 0
+            error = self._timeout_error(lane.may_be_applied or not can_stop, lane.last_error)
+            if (batch.expire(now, error, grace) and can_stop) or is_over:
                 lane.stop_waiting()
-        if self._in_flight or self._batcher.waiting():
-            assert self._loop is not None
-            self._expiry_timer = self._loop.call_later(EXPIRY_INTERVAL, self._expire_operations)
+        if expired := self._batcher.expire(now, deadline, since + self.timeout):
+            self._reject(expired, self._not_sent_error())
+
+    def _not_sent_error(self) -> Unavailable:
+        return self._backend.unavailable(f"the request was not sent within {self.outgoing.timeout:g} s")
 
     def _timeout_error(self, may_be_applied: bool, last_error: str) -> RqfastError:
         text = f"no result within {self.timeout:g} s"
@@ -537,28 +652,35 @@ class Dispatcher:
 
     def _reject(self, operations: Sequence[Operation], error: RqfastError) -> None:
         for operation in operations:
-            _awaited_operation(operation).reject(copy(error))
+            operation.reject_caller(copy(error))
+        self.outgoing.update()
 
     # -- closing --------------------------------------------------------------------------------------------
 
     async def close(self, timeout: float = DRAIN_TIMEOUT) -> None:
-        """Finish what was started, for at most `timeout` seconds, then close the backend."""
+        """Finish what was started, then close the backend.
+
+        Streams are finished while the database makes progress. All other calls get `timeout` seconds.
+        """
         self.closed = True
         self.submitter.shut()
         if self._loop not in (None, asyncio.get_running_loop()) and self._loop_pid != os.getpid():
             # After a fork, the calls, leases and sockets belong to the parent.
             return
         try:
-            await self.waiting_claims.close()
-            await self.claim_ahead.close()
-            await self.timers.close()
-            self.drain_until = min(self.drain_until, time.monotonic() + timeout)
-            await self._drain()
+            with self.outgoing.closing(self.send_rows):
+                await self.waiting_claims.close()
+                await self.claim_ahead.close()
+                await self.timers.close()
+                self.drain_until = min(self.drain_until, time.monotonic() + timeout)
+                await self._drain()
             await self._backend.close()
         except asyncio.CancelledError:
             # The loop ends, and cancels all its tasks. The connections must still close.
             await self._backend.close()
             raise
+        finally:
+            self.outgoing.update()
         self._finalizer.detach()
 
     async def _drain(self) -> None:
@@ -568,35 +690,39 @@ class Dispatcher:
             batch.reject_claims(Closed("this transport was closed while a claim was in flight"))
         if self._opening is not None and not self._has_live_operations():
             self._opening.cancel()
-        while (self._in_flight or self._background_tasks or self._batcher.waiting() or self._opening) and (
-            time.monotonic() < self.drain_until
-        ):
+        while self._must_drain():
             tasks: list[asyncio.Task[Any]] = [task for _, task in self._in_flight.values()]
             tasks += self._background_tasks
             if self._opening is not None:
                 tasks.append(self._opening)
             if not tasks:
                 self.fill_lanes()
-                await asyncio.sleep(0)
+                await asyncio.sleep(0 if self._in_flight else RETRY_DELAY / 10)
                 continue
             await asyncio.wait(tasks, timeout=EXPIRY_INTERVAL, return_when=asyncio.FIRST_COMPLETED)
         await cancel_tasks(*(task for _, task in self._in_flight.values()), *self._background_tasks, self._opening)
         self._stopped = True
+        self._take_back_unstarted()
         self._reject(self._batcher.drain(), Closed("the transport was closed before this call was sent"))
         if self._expiry_timer is not None:
             self._expiry_timer.cancel()
             self._expiry_timer = None
 
+    def _must_drain(self) -> bool:
+        self._take_back_unstarted()
+        now = time.monotonic()
+        if self._streams.active:
+            self.drain_until = max(self.drain_until, now + 2 * EXPIRY_INTERVAL)
+            return True
+        # Nobody needs the end of a request that has timed out.
+        is_sending = any(batch.has_callers or now < batch.since + self.timeout for batch, _ in self._in_flight.values())
+        return bool(is_sending or self._background_tasks or self._batcher.waiting() or self._opening) and (
+            now < self.drain_until
+        )
+
     def _has_live_operations(self) -> bool:
         """Drop cancelled operations that were not sent. Return whether a caller waits for any other."""
         for operation in self._batcher.drain():
-            if not _awaited_operation(operation).is_abandoned:
+            if operation.is_wanted:
                 self._batcher.add(operation)
         return self._batcher.waiting() > 0
-
-
-def _awaited_operation(operation: Operation) -> Operation:
-    """Return the operation that a caller waits for. An `ack=` belongs to its claim."""
-    if isinstance(operation, Settlement) and operation.next_claim is not None:
-        return operation.next_claim
-    return operation

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-import threading
+import time
 from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from copy import copy
@@ -14,11 +14,11 @@ from .._core import (
     BlockingResult,
     Claim,
     ClaimFuture,
-    DeferredResult,
     Lease,
     Operation,
     Publish,
     ResultSlot,
+    RowStream,
     Settlement,
 )
 from ..backends.base import Backend, Query
@@ -27,11 +27,11 @@ from ..backends.locks import NonReentrantLock
 from ..errors import Closed, RqfastError, Unavailable
 from ..options import TransportOptions
 from ..sql import Statements
-from .async_dispatcher import Dispatcher
+from .async_dispatcher import DRAIN_TIMEOUT, Dispatcher
 from .combined_results import OnLost
-from .in_flight_limit import Soon, ThreadBacklog
-from .loop_thread import CLOSE_TIMEOUT, LoopThread
-from .publish_soon import PublishFuture, deliver_results
+from .loop_thread import STOP_TIMEOUT, LoopThread, new_slot
+from .outgoing import Steps
+from .publish_soon import PublishFuture, ThreadOutgoing
 
 R = TypeVar("R")
 
@@ -49,6 +49,8 @@ class Wake:
 class BlockingLoopDispatcher:
     """Runs the operations of all threads of one transport on an event loop in a thread of its own."""
 
+    new_slot = staticmethod(new_slot)
+
     def __init__(self, backend: Backend, options: TransportOptions) -> None:
         self._options = options
         self.is_replicated: bool = backend.is_replicated
@@ -60,16 +62,16 @@ class BlockingLoopDispatcher:
         self.timeout: float = backend.timeout
         self._closed = False
         self._reconnecting: dict[int, NonReentrantLock] = {}
-        self._results: deque[DeferredResult] = deque()
         self._connect(backend)
 
     def _connect(self, backend: Backend) -> None:
-        self._inbound: deque[tuple[Callable[[Any], None], Any, Sequence[Operation]]] = deque()
-        # Keep the same deque after a fork. The future of the child's first call already refers to it.
-        self._results.clear()
+        # A list has the rows of a `publish_many`.
+        self._inbound: deque[tuple[Callable[[Any], None], Any, Sequence[Operation]] | list[Publish]] = deque()
+        self.outgoing: ThreadOutgoing = ThreadOutgoing(self._options, backend.outage_timeout, self.name)
+        self.outgoing.on_result = self._schedule_delivery
         self._wake = Wake()
         self._wake.has_begun = True
-        self._dispatcher = Dispatcher(backend, self._options, serves_threads=True)
+        self._dispatcher = Dispatcher(backend, self._options, self.outgoing)
         try:
             self._thread = LoopThread()
         except OSError as error:
@@ -77,8 +79,7 @@ class BlockingLoopDispatcher:
         try:
             self._thread.run(self._dispatcher.opened())
         except BaseException:
-            self._thread.run(self._dispatcher.close(), CLOSE_TIMEOUT)
-            self._thread.stop()
+            self._close_on_loop()
             raise
         # Set these last. Until then, other threads of a child wait, and after an error its next call tries again.
         self._backend = backend
@@ -108,6 +109,9 @@ class BlockingLoopDispatcher:
     def _run_on_loop(self, start: Callable[[Any], None], what: Any, calls: Sequence[Operation]) -> None:
         """Run `start(what)` on the loop. It starts these calls."""
         self._inbound.append((start, what, calls))
+        self._notify_loop()
+
+    def _notify_loop(self) -> None:
         if self._wake.has_begun:
             wake = Wake()
             try:
@@ -133,7 +137,11 @@ class BlockingLoopDispatcher:
         self._dispatcher.submitter.hold_wake()
         try:
             while self._inbound:
-                start, what, calls = self._inbound.popleft()
+                entry = self._inbound.popleft()
+                if isinstance(entry, list):
+                    self._dispatcher.submitter.start_rows(entry)
+                    continue
+                start, what, calls = entry
                 try:
                     start(what)
                 except RqfastError as error:
@@ -144,47 +152,58 @@ class BlockingLoopDispatcher:
 
     def _reject_inbound(self, error: RqfastError) -> None:
         while self._inbound:
-            for call in self._inbound.popleft()[2]:
+            entry = self._inbound.popleft()
+            for call in entry if isinstance(entry, list) else entry[2]:
                 call.reject(copy(error))
-
-    def new_slot(self) -> BlockingResult:
-        lock = threading.Lock()
-        lock.acquire()
-        return BlockingResult(lock)
+        self.outgoing.update()
 
     def start(self, calls: Sequence[Operation]) -> None:
         self.check_thread()
-        self._run_on_loop(self._dispatcher.submitter.start_all, calls, calls)
+        if calls:
+            self._run_on_loop(self._dispatcher.submitter.start_all, calls, calls)
 
-    def wait(self, slot: ResultSlot, undo: Callable[[], object] | None = None) -> Any:
-        """Return the result in `slot`. If this thread is interrupted, `undo` cancels unsent batches."""
+    def wait(self, slot: ResultSlot) -> Any:
+        """Return the result in `slot`."""
         assert isinstance(slot, BlockingResult)
         try:
-            while not slot.lock.acquire(timeout=1.0):
-                if not self._thread.is_alive():
-                    raise Closed("the transport was closed while this call was waiting")
-            return slot.result()
+            return self._thread.wait(slot)
         except BaseException:
-            if undo is not None:
-                undo()
             slot.abandon()
             raise
 
-    def expect(self, call: Operation, backlog: ThreadBacklog) -> Soon:
-        """Return the future of a call in the background."""
-        return PublishFuture(call, backlog, self._results, self._schedule_delivery)
-
-    def launch(self, call: Operation) -> None:
+    def start_soon(self, call: Operation) -> PublishFuture:
+        """Run an operation in the background."""
         self.check_thread()
+        return self.outgoing.start(call, self._launch, self.check_thread)
+
+    def _launch(self, call: Operation) -> None:
         self._run_on_loop(self._dispatcher.start, call, (call,))
 
     def _schedule_delivery(self) -> None:
         """Deliver all results of a reply together, in the loop's next iteration."""
         try:
-            self._thread.loop.call_soon(deliver_results, self._results)
+            self._thread.loop.call_soon(self.outgoing.deliver)
         except RuntimeError:
             # The loop has ended, so deliver the rejections here.
-            deliver_results(self._results)
+            self.outgoing.deliver()
+
+    def send_rows(self, stream: RowStream) -> None:
+        """See `Sender`."""
+        self.outgoing.check_process()
+        stream.hand_over(self._inbound.append)
+        with contextlib.suppress(Closed):  # Closing fails the rows.
+            self._notify_loop()
+
+    def send_rows_later(self, stream: RowStream, seconds: float) -> None:
+        """See `Sender`."""
+        self._thread.call_soon(self._thread.loop.call_later, seconds, self.send_rows, stream)
+
+    def needs_pause(self) -> bool:
+        return False
+
+    def run_steps(self, steps: Steps) -> None:
+        """Run the steps of a `publish_many`."""
+        self.outgoing.run(steps)
 
     def publish_on(self, connection: Any, call: Publish) -> int:
         """See `Backend`."""
@@ -254,8 +273,13 @@ class BlockingLoopDispatcher:
 
     def close_soon(self) -> None:
         """Close it without waiting. This works in any thread, even the loop's own."""
+
+        async def close() -> None:
+            await self._dispatcher.close()
+            self.outgoing.log_unreported()
+
         if self._end():
-            self._thread.stop_after(self._dispatcher.close)
+            self._thread.stop_after(close)
 
     def close(self) -> None:
         """Finish what was started, then end the thread."""
@@ -263,9 +287,16 @@ class BlockingLoopDispatcher:
             return
         if self._thread.is_current_thread:
             raise RqfastError("close() from rqfast's own loop thread would wait for itself; use another thread")
+        self._close_on_loop()
+
+    def _close_on_loop(self) -> None:
+        dispatcher = self._dispatcher
+        dispatcher.drain_until = time.monotonic() + DRAIN_TIMEOUT
         try:
-            self._thread.run(self._dispatcher.close(), CLOSE_TIMEOUT)
+            # The loop moves this time while it finishes streams. If it does not, something blocks it.
+            self._thread.run(dispatcher.close(), lambda: time.monotonic() > dispatcher.drain_until + STOP_TIMEOUT)
         finally:
             self._thread.stop()
             self._reject_inbound(Closed("this transport was closed before this call was sent"))
-            deliver_results(self._results)
+            self.outgoing.abort()
+            self.outgoing.deliver()

@@ -7,7 +7,7 @@ import math
 import time
 from collections import deque
 from collections.abc import Callable, Hashable, Sequence
-from concurrent import futures
+from contextlib import suppress
 from copy import copy
 from functools import partial
 from typing import Any, TypeVar
@@ -20,6 +20,7 @@ from .._core import (
     Operation,
     Publish,
     ResultSlot,
+    RowStream,
     Settlement,
     collect_results,
     one_per_run,
@@ -35,12 +36,14 @@ from ..options import TransportOptions
 from ..sql import Statements
 from ..sql.user_statements import for_sqlite
 from . import notify
+from .async_dispatcher import RETRY_DELAY
 from .claim_ahead import BlockingClaimAhead
 from .combined_results import OnLost, accurate_error, first_failure
-from .in_flight_limit import ThreadBacklog
+from .delivery_thread import DeliveryThread
+from .outgoing import Step, Steps
 from .poll_policy import PollPolicy
 from .prefixes import PrefixIndexes
-from .publish_soon import DeliveryThread, PublishFuture
+from .publish_soon import PublishFuture, ThreadOutgoing
 from .timers import DueTimers
 
 MAX_SIZE = 8 << 20
@@ -65,8 +68,7 @@ class BlockingSqliteDispatcher:
     def __init__(self, database: SqliteDatabase, options: TransportOptions) -> None:
         self._database = database
         self._policy = PollPolicy(options.max_poll)
-        self._max_batch = options.max_batch
-        self._claim_ahead_size = options.claim_ahead
+        self._options = options
         self.key: Hashable = database.key
         self.name: str = f"{database.path} queue={database.queue!r}"
         self.statements: Statements = database.statements
@@ -84,12 +86,14 @@ class BlockingSqliteDispatcher:
 
     def restart(self) -> None:
         """Reset locks and calls. A child must not run its parent's calls."""
-        self._batcher = Batcher(1, self._max_batch, MAX_SIZE)
-        self._arrived: deque[Operation] = deque()
+        self.outgoing: ThreadOutgoing = ThreadOutgoing(self._options, self._database.busy_timeout, self.name)
+        self._batcher = Batcher(1, self._options.max_batch, MAX_SIZE, streams=self.outgoing.streams)
+        # A list has the rows of a `publish_many`.
+        self._arrived: deque[Operation | list[Publish]] = deque()
         self._write_lock = NonReentrantLock()
         self._runner = DeliveryThread(self._run_waiting)
         self._sleepers = Sleepers()
-        self._claim_ahead = BlockingClaimAhead(self, self._claim_ahead_size, self._runner.want)
+        self._claim_ahead = BlockingClaimAhead(self, self._options.claim_ahead, self._runner.want)
 
     def start(self, calls: Sequence[Operation]) -> None:
         """Queue calls. They run as soon as a thread waits for any call."""
@@ -98,9 +102,9 @@ class BlockingSqliteDispatcher:
             raise Closed("this transport was closed")
         self._arrived.extend(calls)
 
-    def expect(self, call: Operation, backlog: ThreadBacklog) -> futures.Future[Any]:
-        """Return the future of a call in the background."""
-        return PublishFuture(call, backlog, self._runner.outbox)
+    def start_soon(self, call: Operation) -> PublishFuture:
+        """Run an operation in the background."""
+        return self.outgoing.start(call, self.launch, self.check_thread)
 
     def launch(self, call: Operation) -> None:
         """Queue a `publish_soon` call and wake the delivery thread."""
@@ -114,13 +118,65 @@ class BlockingSqliteDispatcher:
         self._runner.check_thread()
         self._write_lock.refuse_nested()
 
+    def send_rows(self, stream: RowStream) -> None:
+        """See `Sender`. The rows are sent as soon as a thread waits for any call."""
+        stream.hand_over(self._arrived.append)
+
+    def send_rows_later(self, stream: RowStream, seconds: float) -> None:
+        """See `Sender`."""
+        with suppress(RuntimeError):  # Python starts no threads at the end of a program.
+            self._runner.call_later(seconds, partial(self.send_rows, stream))
+
+    def needs_pause(self) -> bool:
+        """A transaction needs Python's lock many times, and gets it only every 5 ms from a busy thread."""
+        return True
+
+    def run_steps(self, steps: Steps) -> None:
+        """Run the steps of a `publish_many`."""
+        self.outgoing.run(steps, self._run_until)
+
+    def _run_until(self, step: Step) -> None:
+        if step.seconds < math.inf:
+            # A locked file would block this thread for longer.
+            with suppress(RuntimeError):
+                self._runner.want()
+            self.outgoing.sleep(step)
+            return
+        outgoing = self.outgoing
+
+        def run_unless_over() -> None:
+            outgoing.streams.advance()
+            if not step.is_over():
+                self._run_batch()
+
+        while not step.is_over():
+            outgoing.check_process()
+            self._write_lock.run(run_unless_over)
+            self._after_own_batch()
+            self._pause_if_stalled()
+
+    def _after_own_batch(self) -> None:
+        """Leave the results and the calls of other threads to the delivery thread."""
+        if self.outgoing.streams.active:
+            self.outgoing.update()
+            if self.outgoing.results:
+                self._runner.want()
+
+    def _pause_if_stalled(self) -> None:
+        """Let other threads have the lock, and do not spin if the file refuses at once."""
+        if self.outgoing.stalled_since < math.inf:
+            time.sleep(RETRY_DELAY)
+
     def _run_waiting(self) -> None:
+        self.outgoing.deliver()
         while self._is_waited_for():
             try:
                 self._write_lock.run(self._run_batch)
             except Exception as error:
                 self._write_lock.run(partial(self._abort, error))
                 log.exception("a transaction failed in an unexpected way")
+            self.outgoing.deliver()
+            self._pause_if_stalled()
 
     def _is_waited_for(self) -> bool:
         return bool(self._arrived or self._batcher.waiting()) or self._batcher.unfinished(0) is not None
@@ -132,11 +188,8 @@ class BlockingSqliteDispatcher:
         for call in self._batcher.abort():
             call.reject(copy(wrapped))
 
-    def wait(self, slot: ResultSlot, undo: Callable[[], object] | None = None) -> Any:
-        """Return the result in `slot`. Run the waiting calls here, unless another thread does.
-
-        If this thread is interrupted, `undo` cancels unsent batches.
-        """
+    def wait(self, slot: ResultSlot) -> Any:
+        """Return the result in `slot`. Run the waiting calls here, unless another thread does."""
 
         def run_unless_done() -> None:
             if not slot.done():
@@ -145,11 +198,8 @@ class BlockingSqliteDispatcher:
         try:
             while not slot.done():
                 self._write_lock.run(run_unless_done)
-            if self._runner.outbox:
-                self._runner.want()
+            self._after_own_batch()
         except BaseException:
-            if undo is not None:
-                undo()
             slot.abandon()
             raise
         return slot.result()
@@ -162,9 +212,19 @@ class BlockingSqliteDispatcher:
         if batch is None:
             return
         batch.cleanup_priority, self._cleanup_priority = self._cleanup_priority, None
+        batch.since = min(time.monotonic(), self.outgoing.stalled_since)
         try:
             reply = self._database.run(batch)
+        except Unavailable as error:
+            self.outgoing.keep_waiting(self._batcher, batch, error, error)
+            if batch.has_callers:
+                self._batcher.put_back(batch)
+            self._batcher.finish(batch)
+            if not self._batcher.waiting():
+                self.outgoing.on_progress()
+            return
         except RqfastError as error:
+            self.outgoing.on_progress()
             if not self._batcher.separate(batch, error):
                 batch.reject(error)
                 self._batcher.finish(batch)
@@ -189,6 +249,7 @@ class BlockingSqliteDispatcher:
         """Finish a committed batch. This may be repeated after an interrupt."""
         outcome = batch.outcome
         assert outcome is not None
+        self.outgoing.on_progress()
         self._policy.replied(outcome.claimable_priority, outcome.exhausted_priorities)
         self._cleanup_priority = self._policy.cleanup_due(outcome.exhausted_priorities, time.monotonic())
         self._is_timer_due = outcome.timer_due and not self._timers.are_ignored
@@ -373,18 +434,28 @@ class BlockingSqliteDispatcher:
         self._claim_ahead.close()
         self.closed = True
         self.stir()
-        self._write_lock.run(self._finish)
-        self._runner.stop()
+        try:
+            with self.outgoing.closing(self.send_rows):
+                self._write_lock.run(self._finish)
+        finally:
+            self._runner.stop()
         notify.unsubscribe(self.key, self.stir)
 
     def close_soon(self) -> None:
         """Finish the calls in the background, then end the thread and close the files. Do not wait for it."""
+
+        def at_end() -> None:
+            self._write_lock.run(self._database.drop)
+            self.outgoing.log_unreported()
+
         self._claim_ahead.close()
-        self._runner.stop_soon(lambda: self._write_lock.run(self._database.drop))
+        self.outgoing.begin_closing()
+        self._runner.stop_soon(at_end)
 
     def _finish(self) -> None:
         try:
             while not self._database.closed and self._is_waited_for():
                 self._run_batch()
+                self._pause_if_stalled()
         finally:
             self._database.close()

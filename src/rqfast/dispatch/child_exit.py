@@ -2,38 +2,33 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import sys
+from typing import TYPE_CHECKING
 from weakref import WeakSet
 
-from ..errors import RqfastError
-from .in_flight_limit import ThreadBacklog
-
-log: logging.Logger = logging.getLogger("rqfast")
+if TYPE_CHECKING:
+    from .publish_soon import ThreadOutgoing
 
 # By process, because a child inherits those of its parent.
-_backlogs: dict[int, WeakSet[ThreadBacklog]] = {}
+_open: dict[int, WeakSet[ThreadOutgoing]] = {}
 
 
-def finish_before_exit(backlog: ThreadBacklog) -> None:
+def finish_before_exit(outgoing: ThreadOutgoing) -> None:
     """If this process is a child of `multiprocessing`, wait for these calls when its function has returned."""
     if "multiprocessing.util" not in sys.modules:
         return
     from multiprocessing import parent_process, util
 
     if parent_process() is not None:
-        backlogs: WeakSet[ThreadBacklog] = WeakSet()
-        if _backlogs.setdefault(os.getpid(), backlogs) is backlogs:
-            util.Finalize(None, _finish, (backlogs,), exitpriority=0)
-        _backlogs[os.getpid()].add(backlog)
+        found: WeakSet[ThreadOutgoing] = WeakSet()
+        if _open.setdefault(os.getpid(), found) is found:
+            util.Finalize(None, _finish, (found,), exitpriority=0)
+        _open[os.getpid()].add(outgoing)
 
 
-def _finish(backlogs: WeakSet[ThreadBacklog]) -> None:
+def _finish(found: WeakSet[ThreadOutgoing]) -> None:
     # The queues stay open, because other threads of the child may still use them.
-    for backlog in list(backlogs):
-        backlog.wait()
-        try:
-            backlog.raise_failed()
-        except RqfastError as error:
-            log.error("a call in the background failed before this process ended: %s", error)
+    for outgoing in list(found):
+        outgoing.run(outgoing.finish())
+        outgoing.log_unreported()

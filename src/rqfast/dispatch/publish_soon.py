@@ -1,22 +1,30 @@
-"""Runs `publish_soon` calls of blocking transports in a thread, and gives futures their results."""
+"""The calls in the background of threads (`publish_soon`, `ack_soon`), and their futures."""
 
 from __future__ import annotations
 
+import logging
+import math
 import os
 import threading
+import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from concurrent import futures
-from queue import SimpleQueue
+from contextlib import closing
+from copy import copy
 from typing import Any
 
-from .._core import DeferredResult, Operation
-from ..backends.locks import NonReentrantLock, release_held
-from ..errors import RqfastError
-from .in_flight_limit import Pending, ThreadBacklog
+from .._core import DeferredResult, Operation, Publish, Stream
+from ..backends.locks import Sleepers, release_held
+from ..errors import LeaseLost, OutcomeUnknown
+from ..options import TransportOptions
+from .child_exit import finish_before_exit
+from .outgoing import Outgoing, Step, is_waiter
+
+log: logging.Logger = logging.getLogger("rqfast")
 
 # From `concurrent.futures`.
-_FUTURE_FINISHED = "FINISHED"
+_PENDING, _FINISHED = "PENDING", "FINISHED"
 
 # Held to create a future's locks, or to finish it without them.
 _lazy_lock = threading.RLock()
@@ -32,39 +40,161 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_after_fork)
 
 
-class PublishFuture(futures.Future[Any]):
-    """The future of a call in the background. Its result goes through the outbox. Cancelling it early stops the call.
+class ThreadOutgoing(Outgoing):
+    """The streams of threads.
 
-    Most of these futures are never awaited. `Future` needs a Condition and lists for that, which cost more than the
-    rest of a publish. So they are created at first use.
+    Attributes:
+        results: the results that wait for `deliver`.
+        on_result: is called when there is such a result and there was none before. It can be None.
     """
 
-    _state = "PENDING"
-    _result = None
-    _exception = None
+    def __init__(self, options: TransportOptions, timeout: float, name: str) -> None:
+        super().__init__(options, timeout, name)
+        self.results: deque[DeferredResult] = deque()
+        self.on_result: Callable[[], None] | None = None
+        self._logs_lost = options.lost == "warn"
+        self._sleepers = Sleepers()
+        self._threads = threading.local()
 
-    def __init__(
-        self,
-        call: Operation,
-        backlog: ThreadBacklog,
-        outbox: deque[DeferredResult],
-        wake: Callable[[], None] | None = None,
-    ) -> None:
-        self.backlog = backlog
-        self.relay = call.future = DeferredResult(self, outbox, wake)
+    def own_stream(self) -> Stream:
+        """Return the stream of this thread."""
+        try:
+            stream: Stream = self._threads.stream
+        except AttributeError:
+            stream = self._threads.stream = self.new_stream()
+            finish_before_exit(self)
+        return stream
+
+    def start(self, call: Operation, launch: Callable[[Operation], None], check: Callable[[], None]) -> PublishFuture:
+        """Run an operation in the background, as soon as there is room.
+
+        Args:
+            launch: passes it to the batcher.
+            check: raises an error if this thread cannot wait.
+        """
+        stream, streams = self.own_stream(), self.streams
+        if not streams.has_room:
+            check()
+            self.run(self._wait_for_room())
+        stream.check(call)
+        future = PublishFuture(call, stream, self)
+        try:
+            stream.add(call)
+            launch(call)
+        except BaseException:
+            future.relay.cancel()
+            self.update()
+            raise
+        return future
+
+    def _wait_for_room(self) -> Generator[Step, None, None]:
+        error = yield from self.until(lambda: self.streams.has_room or self.streams.is_closed)
+        if error is not None:
+            raise copy(error)
+
+    def run(self, steps: Generator[Step, None, None], sleep: Callable[[Step], None] | None = None) -> None:
+        """Run steps in this thread."""
+        with closing(steps):
+            for step in steps:
+                (sleep or self.sleep)(step)
+
+    def sleep(self, step: Step) -> None:
+        """Sleep until a step is over."""
+        end = time.monotonic() + step.seconds
+        while not step.is_over() and (left := end - time.monotonic()) > 0:
+            self.check_process()
+            self._sleepers.sleep(min(left, 1.0), step.is_over)
+
+    def check_process(self) -> None:
+        if self.pid != os.getpid():
+            raise OutcomeUnknown("the process forked during this call, and the parent finishes it")
+
+    def update(self) -> None:
+        super().update()
+        self._sleepers.wake()
+
+    def deliver(self) -> None:
+        """Give futures their results. Call this outside the main thread, where a signal could interrupt callbacks."""
+        while self.results:
+            others: list[DeferredResult] = []
+            with _lazy_lock:
+                while self.results:
+                    relay = self.results.popleft()
+                    future = relay.future
+                    if relay.error is None and future.is_unobserved:
+                        future._result = relay.value
+                        future._state = _FINISHED
+                        relay.is_delivered = True
+                    else:
+                        others.append(relay)
+            self.update()
+            for relay in others:
+                self._set_result(relay)
+        self.update()
+
+    def _set_result(self, relay: DeferredResult) -> None:
+        if relay.error is None:
+            relay.future.set_result(relay.value)
+            return
+        if self._logs_lost and isinstance(relay.error, LeaseLost):
+            log.warning("%s", relay.error)
+        relay.future.set_exception(relay.error)
+
+    def on_delivered(self, future: Any) -> None:
+        """Free the slot of a call before the user's callbacks run."""
+        future.relay.is_delivered = True
+        future.stream.advance()
+        self._sleepers.wake()
+
+
+class Waiters(list[Any]):
+    """Those who wait for a future, such as `concurrent.futures.wait`."""
+
+    since = math.inf
+
+    def append(self, waiter: Any) -> None:
+        if not self:
+            self.since = time.monotonic()
+        super().append(waiter)
+
+
+class Sleeper:
+    """A thread that waits for a future. `ThreadOutgoing` wakes it."""
+
+    def add_result(self, future: object) -> None:
+        """Do nothing. `Future` calls this and the next two methods."""
+
+    add_exception = add_cancelled = add_result
+
+
+class PublishFuture(futures.Future[Any]):
+    """The future of a call in the background. Cancelling it early stops the call.
+
+    Most of these futures are never awaited. `Future` needs a Condition and lists for that, which cost more than the
+    rest of a publish. So they are created at first use. Ctrl-C can leave a Condition locked, so threads that wait for a
+    result do not use it.
+    """
+
+    _state = _PENDING
+    _result = None
+    _exception: BaseException | None = None
+
+    def __init__(self, call: Operation, stream: Stream, outgoing: ThreadOutgoing) -> None:
+        self.stream, self._outgoing = stream, outgoing
+        self._group, self._made = call.group if type(call) is Publish else "", call.made
+        self.relay = call.future = DeferredResult(self, call, outgoing.results, outgoing.on_result)
 
     def __getattr__(self, name: str) -> Any:
         if name not in ("_condition", "_waiters", "_done_callbacks"):
             raise AttributeError(f"{type(self).__name__} has no {name}")
         mine = self.__dict__
-        condition = threading.Condition()
+        lazy = {"_waiters": Waiters(), "_done_callbacks": [self._outgoing.on_delivered]}
+        lazy["_condition"] = threading.Condition()  # type: ignore[assignment]
         try:
             with _lazy_lock:
                 # Make no call between check and update. A signal handler could run there and do the same.
                 if "_condition" not in mine:
-                    # Free the slot before the user's callbacks run.
-                    ended = [] if self._state == _FUTURE_FINISHED else [self.backlog.ended]
-                    mine |= {"_waiters": [], "_done_callbacks": ended, "_condition": condition}
+                    mine |= lazy
         except BaseException:
             release_held(_lazy_lock)
             raise
@@ -75,116 +205,67 @@ class PublishFuture(futures.Future[Any]):
         """Whether the lazy attributes are missing. Hold `_lazy_lock`."""
         return "_condition" not in self.__dict__
 
+    @property
+    def waited_since(self) -> float:
+        """The monotonic time since which somebody waits for it, or infinity."""
+        waiters = self.__dict__.get("_waiters")
+        return waiters.since if waiters else math.inf
+
+    def done(self) -> bool:
+        return self._state != _PENDING
+
+    def cancelled(self) -> bool:
+        return self._state not in (_PENDING, _FINISHED)
+
+    def running(self) -> bool:
+        return False
+
     def cancel(self) -> bool:
-        """Cancel the call. Return False if it has already taken effect."""
-        if self.relay.done():
-            return False
-        self.relay.abandon()
-        return super().cancel()
+        """Cancel the call. Return False if it is in flight or has its result."""
+        if self.relay.cancel():
+            self._use_condition(super().cancel)
+            self._use_condition(self.set_running_or_notify_cancel)
+            self._outgoing.update()
+        return self.cancelled()
 
+    def add_done_callback(self, fn: Callable[[futures.Future[Any]], object]) -> None:
+        if is_waiter(fn):
+            self._waiters.append(Sleeper())  # type: ignore[arg-type]
+        self._use_condition(super().add_done_callback, fn)
 
-def deliver_results(outbox: deque[DeferredResult]) -> None:
-    """Give the futures in an outbox their results, unless they were cancelled.
+    def _use_condition(self, method: Callable[..., object], *arguments: Any) -> None:
+        try:
+            method(*arguments)
+        except BaseException:
+            release_held(self._condition)  # type: ignore[arg-type]
+            raise
 
-    Call this outside the main thread. A signal could interrupt callbacks there.
-    """
-    while outbox:
-        arrived: dict[ThreadBacklog, list[Pending]] = {}
-        others: list[DeferredResult] = []
-        with _lazy_lock:
-            while outbox:
-                relay = outbox.popleft()
-                future = relay.future
-                if relay.error is None and future.is_unobserved:
-                    future._result = relay.value
-                    future._state = _FUTURE_FINISHED
-                    arrived.setdefault(future.backlog, []).append(future)
-                else:
-                    others.append(relay)
-        for backlog, many in arrived.items():
-            backlog.arrived(many)
-        for relay in others:
-            _set_result(relay)
+    def peek_exception(self) -> BaseException | None:
+        """Return the error of a future that is done. This does not count as reporting it."""
+        return self._exception
 
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        if not self.done():
+            self._wait(math.inf if timeout is None else timeout)
+        if self.cancelled():
+            raise futures.CancelledError
+        if self._exception is not None:
+            self._outgoing.streams.lift(self._group, self._made)
+        return self._exception
 
-def _set_result(relay: DeferredResult) -> None:
-    if not relay.future.set_running_or_notify_cancel():
-        return
-    if relay.error is not None:
-        relay.future.set_exception(relay.error)
-    else:
-        relay.future.set_result(relay.value)
+    def result(self, timeout: float | None = None) -> Any:
+        if (error := self.exception(timeout)) is not None:
+            raise error
+        return self._result
 
-
-class DeliveryThread:
-    """A daemon thread, started when it is first needed.
-
-    Only this thread gives futures their results. In the main thread, a signal could interrupt their callbacks in the
-    middle of a batch.
-
-    Args:
-        work: runs all waiting calls.
-
-    Attributes:
-        outbox: the results that wait for delivery.
-    """
-
-    def __init__(self, work: Callable[[], None]) -> None:
-        self._work = work
-        self._thread: threading.Thread | None = None
-        self._starting = NonReentrantLock()
-        # Unlike an Event, this is safe in a signal handler that interrupts its own thread.
-        self._wanted: SimpleQueue[None] = SimpleQueue()
-        self._stopping = False
-        self._at_end: Callable[[], None] | None = None
-        self.outbox: deque[DeferredResult] = deque()
-
-    def check_thread(self) -> None:
-        """Raise RqfastError in the delivery thread, which would wait for itself."""
-        if threading.current_thread() is self._thread:
-            raise RqfastError("a callback of publish_soon must not wait for other such calls; use another thread")
-
-    def want(self) -> None:
-        """Wake or start the thread."""
-        if self._wanted.empty():
-            self._wanted.put(None)
-        if self._is_asleep() and not self._starting.is_mine:
-            self._starting.run(self._start)
-
-    def _is_asleep(self) -> bool:
-        return self._thread is None or not self._thread.is_alive()
-
-    def _start(self) -> None:
-        if self._is_asleep():
-            self._thread = threading.Thread(target=self._run, name="rqfast: publish_soon", daemon=True)
-            self._thread.start()
-
-    def stop(self) -> None:
-        """Deliver the last results and end the thread."""
-        thread, self._stopping = self._thread, True
-        self._wanted.put(None)
-        if thread is not None and thread is not threading.current_thread():
-            thread.join()
-        # Reject calls that arrived while the transport was closing.
-        self._work_and_deliver()
-
-    def stop_soon(self, at_end: Callable[[], None]) -> None:
-        """Let the thread deliver the last results, call `at_end` and end. Without a thread, call it here."""
-        if self._is_asleep():
-            at_end()
-        else:
-            self._at_end, self._stopping = at_end, True
-            self._wanted.put(None)
-
-    def _run(self) -> None:
-        is_last = False
-        while not is_last:
-            self._wanted.get()
-            is_last = self._stopping
-            self._work_and_deliver()
-        if self._at_end is not None:
-            self._at_end()
-
-    def _work_and_deliver(self) -> None:
-        self._work()
-        deliver_results(self.outbox)
+    def _wait(self, seconds: float) -> None:
+        sleeper: Any = Sleeper()
+        try:
+            self._waiters.append(sleeper)
+            self._outgoing.sleep(Step(self.done, seconds))
+        finally:
+            # A future that is done may be going through this list.
+            if not self.done() and sleeper in self._waiters:
+                self._waiters.remove(sleeper)
+        if not self.done():
+            raise TimeoutError

@@ -359,6 +359,20 @@ CREATE TABLE {selections}(
     filters TEXT NOT NULL  -- JSON: the groups, prefix and min_priority of each subscription
 ) WITHOUT ROWID
 
+-- name: imports
+-- since: 4.2
+-- How far each publish_many(resume=) has come (operate/imports.sql).
+CREATE TABLE {imports}(
+    name TEXT PRIMARY KEY,
+    stored INT NOT NULL,  -- how many of its rows are stored
+    digest TEXT NOT NULL,  -- of these rows, see core/bookmark.pxi
+    used_at REAL NOT NULL
+) WITHOUT ROWID
+
+-- name: i_used
+-- since: 4.2
+CREATE INDEX {i_used} ON {imports}(used_at)
+
 -- fragment: really_claimable
 -- Group g can be claimed now. Its ready_at does not prove that, because it may be too early.
 g.paused=0

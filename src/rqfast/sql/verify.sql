@@ -388,6 +388,12 @@ WHERE {in_page(p.seq)} ORDER BY p.seq LIMIT :rows
 SELECT p.id, p.* FROM {selections} p
 WHERE {in_page(p.id)} ORDER BY p.id LIMIT :rows
 
+-- name: page_imports
+-- parameters: start, skip, rows
+-- key: text
+SELECT p.name, p.* FROM {imports} p
+WHERE {in_page(p.name)} ORDER BY p.name LIMIT :rows
+
 -- name: page_limits
 -- parameters: start, skip, rows
 -- key: text

@@ -19,6 +19,7 @@ from ..messages import (
     DeadLetter,
     FoundMessage,
     GroupInfo,
+    ImportInfo,
     Limit,
     ScheduleInfo,
     Stats,
@@ -146,6 +147,9 @@ class AdminFactory:
         """Remove, pause or resume a schedule."""
         return AdminOperation(operation, bool, check_id(name, "name"))
 
+    def forget_import(self, name: Any) -> AdminOperation[bool]:
+        return AdminOperation("forget_import", bool, check_id(name, "name"))
+
     def run_schedule(self, name: Any) -> AdminOperation[bool]:
         """Publish a run now."""
         run = run_now(check_id(name, "name"), self._now(), self._time_of_day())
@@ -262,6 +266,12 @@ class AdminFactory:
     def schedules(self) -> Query[list[ScheduleInfo]]:
         """The schedules."""
         return self._query(lambda rows: [_schedule(row) for row in rows[0]], ["schedules"])
+
+    def imports(self) -> Query[list[ImportInfo]]:
+        def answer(rows: list[Rows]) -> list[ImportInfo]:
+            return [ImportInfo(name, int(stored), float(used_at)) for name, stored, used_at in rows[0]]
+
+        return self._query(answer, ["imports_list", self._now()])
 
     def workers(self) -> Query[list[WorkerInfo]]:
         now = self._now()

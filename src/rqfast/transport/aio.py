@@ -4,22 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from array import array
 from asyncio import Future
-from collections.abc import AsyncIterable, Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterable, Callable, Generator, Iterable, Mapping, Sequence
 from datetime import timedelta, tzinfo
 from functools import cached_property, partial
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeAlias, TypeVar
 
 from .. import validation
-from .._core import EXTEND, Claim, Lease, Operation, Settlement, Transaction
+from .._core import EXTEND, Claim, Lease, Settlement, Stream, Transaction
 from ..backends.base import Backend, Query
-from ..call_future import CallFuture, TaskFuture, marked_as_coroutine_functions, wait_until_done
+from ..call_future import CallFuture, NotedFuture, TaskFuture, marked_as_coroutine_functions, wait_until_done
 from ..dispatch.async_dispatcher import Dispatcher
-from ..dispatch.in_flight_limit import TaskBacklog
-from ..dispatch.publish_many import PublishStream
-from ..errors import Closed, LeaseLost, RqfastError
+from ..dispatch.outgoing import with_notes
+from ..dispatch.publish_many import RowFeed, publish_rows_async, start_rows
+from ..dispatch.publish_soon_async import TaskOutgoing
+from ..errors import LeaseLost, RqfastError
 from ..inbox.publish import PreparedRow
 from ..inbox.table import Address, Inbox
 from ..messages import (
@@ -28,6 +30,7 @@ from ..messages import (
     FoundMessage,
     GroupInfo,
     Header,
+    ImportInfo,
     Limit,
     PublishItem,
     ScheduleInfo,
@@ -41,14 +44,14 @@ from ..options import TransportOptions
 from ..redaction import repr_of
 from ..schedules import Rule
 from .admin import AdminFactory, R
-from .operations import OperationFactory, lease_list, lost_leases, message_list, seqs_or_raise
+from .operations import OperationFactory, lease_list, lost_leases, message_list, reported, seqs_or_raise
 from .publish_hooks import UNOBSERVED, PublishCall, PublishHooks
 from .types import T
 from .worker_api import WorkerApi
 
 log: logging.Logger = logging.getLogger("rqfast")
 
-Batches: TypeAlias = PublishStream[Future[list[Any]]]
+Progress: TypeAlias = Callable[[int], object] | None
 
 
 @marked_as_coroutine_functions
@@ -71,7 +74,8 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         self._admin = AdminFactory(backend, options.decoder)
         self._on_lost = _log_soon if options.lost == "warn" else None
         self._hooks: PublishHooks | None = None
-        self._backlog = TaskBacklog(options.max_in_flight, self._on_lost)
+        assert isinstance(self._dispatcher.outgoing, TaskOutgoing)
+        self._outgoing = self._dispatcher.outgoing
         self._closing: asyncio.Task[None] | None = None
 
     def __repr__(self) -> str:
@@ -189,24 +193,12 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
             call = self._operations.publish(
                 group_id, event, priority, delay, rank, headers, dedup_id, key, if_waiting, expires
             )
-            room: CallFuture[Future[int]] = sending.follow(self._dispatcher.new_future())
-            self._run_soon(call, room)
-            return room
-
-    def _run_soon(self, call: Operation, room: Future[Any]) -> None:
-        """Run an operation in the background, as soon as there is room. Then `room` gets its future."""
-
-        def begin() -> Future[Any]:
-            # A plain future, because callers pass many of them to `asyncio.wait`.
-            future: Future[Any] = self._dispatcher.check_loop().create_future()
-            self._dispatcher.submit_with(future, call)
-            return future
-
-        self._backlog.add_when_room(room, begin)
+            return sending.follow(self._outgoing.start(call, self._dispatcher.new_future()))
 
     def flush(self) -> CallFuture[None]:
-        """See `Transport.flush`."""
-        return self._dispatcher.run(self._backlog.flush)
+        """See `Transport.flush`. Each task is a producer, as each thread is there."""
+        self._dispatcher.check_loop()
+        return self._dispatcher.run(self._outgoing.run, self._outgoing.flush(self._outgoing.own_stream()))
 
     def publish_many(
         self,
@@ -214,73 +206,52 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         *,
         atomic: bool = False,
         with_statements: Iterable[Sequence[Any]] = (),
+        resume: str | None = None,
+        progress: Callable[[int], object] | None = None,
     ) -> CallFuture[array[int]]:
-        """See `Transport.publish_many`. It also accepts async iterables."""
+        """See `Transport.publish_many`. It also accepts async iterables. Use one for a source that waits.
+
+        If it is cancelled, a note of the `CancelledError` says how many rows are stored.
+        """
         with self._hooks.many() if self._hooks else UNOBSERVED as sending:
-            messages = sending.messages(iterable)
+            validation.validate_publish_many(atomic, with_statements, resume, progress)
             if atomic:
-                return sending.follow(self._publish_atomic(messages, with_statements))
-            validation.validate_atomic(with_statements)
-            return sending.follow(self._publish_stream(messages))
+                return sending.follow(self._publish_atomic(sending.messages(iterable), with_statements, progress))
+            dispatcher, outgoing = self._dispatcher, self._outgoing
+            loop = dispatcher.check_loop()
+            stream = self._operations.row_stream(outgoing, sending.add_headers)
+            feed = RowFeed(stream, outgoing, dispatcher, self._operations.resume(resume), progress)
+            work = publish_rows_async(
+                feed,
+                start_rows(feed, iterable),
+                outgoing,
+                dispatcher.query,
+                lambda touch: dispatcher.submit(touch, touch),
+            )
+            task = loop.create_task(work)
+            # The task may be cancelled before it starts.
+            task.add_done_callback(lambda _: feed.end())
+            return sending.follow(NotedFuture(task))
 
     def _publish_atomic(
-        self, messages: Iterable[PublishItem] | AsyncIterable[PublishItem], with_statements: Any
+        self, messages: Iterable[PublishItem] | AsyncIterable[PublishItem], with_statements: Any, progress: Progress
     ) -> CallFuture[array[int]]:
         self._dispatcher.check_loop()
         if isinstance(messages, AsyncIterable):
-            return self._dispatcher.run(self._publish_atomic_async, messages, with_statements)
-        return self._dispatcher.run(self._seqs_of, self._submit_atomic(messages, with_statements))
+            return self._dispatcher.run(self._publish_atomic_async, messages, with_statements, progress)
+        return self._dispatcher.run(self._seqs_of, self._submit_atomic(messages, with_statements), progress)
 
     def _submit_atomic(self, messages: Iterable[PublishItem], with_statements: Any) -> Future[list[Any]]:
         transaction = self._operations.atomic(messages, with_statements)
         return self._dispatcher.submit_all(transaction.publishes, transaction)
 
-    async def _publish_atomic_async(self, messages: AsyncIterable[PublishItem], with_statements: Any) -> array[int]:
-        return await self._seqs_of(self._submit_atomic([item async for item in messages], with_statements))
+    async def _publish_atomic_async(
+        self, messages: AsyncIterable[PublishItem], with_statements: Any, progress: Progress
+    ) -> array[int]:
+        return await self._seqs_of(self._submit_atomic([item async for item in messages], with_statements), progress)
 
-    async def _seqs_of(self, results: Future[list[Any]]) -> array[int]:
-        return seqs_or_raise(await results)
-
-    def _publish_stream(self, messages: Iterable[PublishItem] | AsyncIterable[PublishItem]) -> CallFuture[array[int]]:
-        loop = self._dispatcher.check_loop()
-        buffer = self._operations.publish_buffer()
-        stream: Batches = PublishStream(buffer, self._dispatcher.submit_all, Future.cancel, self._options.window)
-        if isinstance(messages, AsyncIterable):
-            task = loop.create_task(self._stream_async(stream, messages))
-        else:
-            items = iter(messages)
-            try:
-                stream.fill(items)
-            except BaseException:
-                stream.take_back()
-                raise
-            task = loop.create_task(self._stream(stream, items))
-        task.add_done_callback(lambda _: stream.take_back())
-        return TaskFuture(task)
-
-    async def _stream(self, stream: Batches, items: Iterator[PublishItem]) -> array[int]:
-        while stream.started:
-            await self._collect(stream)
-            stream.fill(items)
-        return stream.end()
-
-    async def _collect(self, stream: Batches) -> None:
-        # Awaiting the batch itself would cancel it with this task, before the later batches.
-        await asyncio.wait((stream.started[0],))
-        stream.absorb(stream.started.popleft().result())
-
-    async def _stream_async(self, stream: Batches, items: AsyncIterable[PublishItem]) -> array[int]:
-        try:
-            async for item in items:
-                stream.offer(item)
-                if stream.is_full:
-                    await self._collect(stream)
-                if stream.failed:
-                    break
-        except Exception as error:
-            stream.stop(error)
-        stream.finish()
-        return await self._stream(stream, iter(()))
+    async def _seqs_of(self, results: Future[list[Any]], progress: Progress) -> array[int]:
+        return reported(seqs_or_raise(await results), progress)
 
     # -- claiming -----------------------------------------------------------------------------------------
 
@@ -330,7 +301,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
             lease = ahead.take(call)
         if lease is None:
             # An ack in the background may make the next message of its group ready.
-            await self._backlog.wait()
+            await self._outgoing.run(self._outgoing.catch_up())
             claimed: Lease[T] | None = await self._dispatcher.submit_claim(call)
             return claimed
         return lease
@@ -376,7 +347,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
     ) -> CallFuture[None]:
         """See `Transport.ack`."""
         if self._options.ack_soon and not publish and not with_statements:
-            return self._ack_soon(self._operations.ack(lease))
+            return self._outgoing.start(self._operations.ack(lease), self._dispatcher.new_future())
         if not publish and not with_statements and self._on_lost is None:
             future = self._submitter.ack(lease)
             if future is not None:
@@ -386,22 +357,6 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
             call = self._operations.ack(lease)
             transaction = self._operations.transaction([call], sending.messages(messages), with_statements)
             return self._settle(call, transaction, sending)
-
-    def _ack_soon(self, call: Settlement) -> CallFuture[None]:
-        """Acknowledge in the background. The result only waits for room."""
-        room, accepted = self._dispatcher.new_future(), self._dispatcher.new_future()
-
-        def accept(_: object) -> None:
-            # If the call could not start, `flush` raises the error.
-            if not accepted.done():
-                accepted.set_result(None)
-
-        self._run_soon(call, room)
-        if room.done():
-            accept(room)
-        else:
-            room.add_done_callback(accept)
-        return accepted
 
     def nack(self, lease: Lease[Any], delay: Duration = 0, *, count: bool = True) -> CallFuture[None]:
         """See `Transport.nack`."""
@@ -603,6 +558,14 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         """See `Transport.run_schedule`."""
         return self._dispatcher.submit(self._admin.run_schedule(name))
 
+    def imports(self) -> CallFuture[list[ImportInfo]]:
+        """See `Transport.imports`."""
+        return self._read(self._admin.imports())
+
+    def forget_import(self, name: str) -> CallFuture[bool]:
+        """See `Transport.forget_import`."""
+        return self._dispatcher.submit(self._admin.forget_import(name))
+
     def workers(self) -> CallFuture[list[WorkerInfo]]:
         """See `Transport.workers`."""
         return self._read(self._admin.workers())
@@ -641,15 +604,25 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
     def close(self) -> CallFuture[None]:
         """See `Transport.close`."""
         if self._closing is None:
-            self._closing = asyncio.ensure_future(self._close())
+            self._closing = asyncio.ensure_future(self._close(self._outgoing.own_stream()))
             return TaskFuture(asyncio.shield(self._closing))
         # Only the first caller gets its errors.
         return TaskFuture(asyncio.ensure_future(wait_until_done(self._closing)))
 
-    async def _close(self) -> None:
-        await self._dispatcher.close()
-        self._backlog.drop(Closed("this transport was closed"))
-        self._backlog.raise_failed()
+    async def _close(self, own: Stream) -> None:
+        outgoing = self._outgoing
+        if outgoing.pid != os.getpid() and outgoing.streams.active:
+            # The calls before a fork belong to the parent.
+            await self._dispatcher.close()
+            return
+        outgoing.refuse_queued()
+        try:
+            await self._dispatcher.close()
+        except asyncio.CancelledError:
+            outgoing.log_unreported()
+            raise
+        if (error := outgoing.take_error(own)) is not None:
+            raise error
 
     async def __aenter__(self) -> Self:
         try:
@@ -667,7 +640,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
             # The caller must see the block's own error.
             if error is None:
                 raise
-            log.error("%s", failed)
+            log.error("%s", with_notes(failed))
 
 
 def _log_soon(error: Exception) -> None:

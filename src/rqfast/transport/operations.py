@@ -6,14 +6,15 @@ import math
 import secrets
 import time
 from array import array
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from operator import attrgetter
 from typing import Any
 
 from .. import _core, validation
-from ..backends.base import QueueInfo
+from ..backends.base import Query, QueueInfo, Rows
 from ..dispatch.combined_results import accurate_error
-from ..dispatch.publish_many import MAX_SIZE
+from ..dispatch.outgoing import Outgoing
+from ..dispatch.publish_many import MAX_SIZE, Resume
 from ..errors import ConfigError, InvalidMessage, LeaseLost, RqfastError
 from ..group_filter import GroupFilter
 from ..inbox.publish import PreparedRow, prepare_row
@@ -112,9 +113,25 @@ class OperationFactory:
             position,
         )
 
-    def publish_buffer(self) -> _core.PublishBuffer:
-        """Return a buffer that turns the items of `publish_many` into batches."""
-        return _core.PublishBuffer(self.item, self._encode, self._max_batch, MAX_SIZE)
+    def row_stream(self, outgoing: Outgoing, add_headers: Callable[[Any], Any] | None) -> _core.RowStream:
+        """Return a stream for the items of a `publish_many`."""
+        stream = _core.RowStream(outgoing.streams, outgoing.timeout, self.item, self._encode, self._max_batch, MAX_SIZE)
+        stream.add_headers = add_headers
+        return stream
+
+    def resume(self, name: Any) -> Resume | None:
+        """Return what a `publish_many` needs for `resume=`."""
+        if name is None:
+            return None
+        name, texts = _core.check_id(name, "resume"), self.queue.statements.operate
+        names = _core.dump_json([name]).decode()
+
+        def bookmark(rows: list[Rows]) -> _core.Bookmark:
+            stored, digest = rows[0][0] if rows[0] else (0, "")
+            return _core.Bookmark(name, stored, digest, texts["import_step"], texts["import_prune"])
+
+        read = Query(["import_read"], [[texts["import_read"], self.queue.now(), names]], bookmark)
+        return Resume(name, read, lambda: _core.Transaction([], [], [("import_touch", [texts["import_touch"], names])]))
 
     def atomic(self, items: Iterable[Any], with_statements: Any) -> _core.Transaction:
         """Create a transaction of messages and user statements. They must fit into one request."""
@@ -305,6 +322,13 @@ def seqs_or_raise(results: Sequence[Any]) -> array[int]:
         if isinstance(result, RqfastError):
             raise result
     return array("q", results)
+
+
+def reported(seqs: array[int], progress: Callable[[int], object] | None) -> array[int]:
+    """Return the ids of an atomic `publish_many`, after `progress` has got their number."""
+    if progress is not None and seqs:
+        progress(len(seqs))
+    return seqs
 
 
 def lost_leases(calls: Sequence[_core.Settlement], results: Sequence[Any]) -> list[_core.Lease[Any]]:

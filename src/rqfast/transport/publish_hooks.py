@@ -89,6 +89,11 @@ class PublishCall:
             return items
         return self._messages_async(items) if isinstance(items, AsyncIterable) else map(self._message, items)
 
+    @property
+    def add_headers(self) -> Callable[[Any], Any] | None:
+        """A function that returns one message with the added headers, or None if there are none."""
+        return self._message if self.added else None
+
     async def _messages_async(self, items: AsyncIterable[Any]) -> AsyncIterator[Any]:
         async for item in items:
             yield self._message(item)
@@ -138,8 +143,9 @@ class PublishCall:
     def _on_done(self, future: Any) -> None:
         if future.cancelled():
             self.failed(CancelledError())
-        elif future.exception() is not None:
-            self.failed(future.exception())
+        # The program has not seen an error that only a hook has.
+        elif (error := getattr(future, "peek_exception", future.exception)()) is not None:
+            self.failed(error)
         elif isinstance(future.result(), Future):
             self.follow(future.result())
         else:

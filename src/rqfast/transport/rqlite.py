@@ -29,7 +29,7 @@ _open: weakref.WeakSet[RqliteTransport[Any]] = weakref.WeakSet()
 @atexit.register
 def _close_all() -> None:
     for transport in list(_open):
-        transport.close()
+        transport._close().log_unreported()
 
 
 class RqliteTransport(Transport[T], Generic[T]):

@@ -53,6 +53,7 @@ def _close_all() -> None:
             dispatcher.close()
         except RqfastError as error:
             log.error("%s: %s", dispatcher.name, error)
+        dispatcher.outgoing.log_unreported()
 
 
 class SqliteTransport(Transport[T], Generic[T]):

@@ -6,7 +6,7 @@ import logging
 import os
 import time
 from array import array
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent import futures
 from datetime import timedelta, tzinfo
 from functools import partial
@@ -18,9 +18,9 @@ from .._core import Lease, Operation, ResultSlot, Settlement, Transaction, colle
 from ..backends.base import Query
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
-from ..dispatch.child_exit import finish_before_exit
-from ..dispatch.in_flight_limit import ThreadBacklog
-from ..dispatch.publish_many import PublishStream
+from ..dispatch.outgoing import with_notes
+from ..dispatch.publish_many import RowFeed, publish_rows
+from ..dispatch.publish_soon import ThreadOutgoing
 from ..errors import LeaseLost, RqfastError
 from ..inbox.table import Address, Inbox
 from ..messages import (
@@ -29,6 +29,7 @@ from ..messages import (
     FoundMessage,
     GroupInfo,
     Header,
+    ImportInfo,
     Limit,
     PublishItem,
     ScheduleInfo,
@@ -42,7 +43,7 @@ from ..options import TransportOptions
 from ..redaction import repr_of
 from ..schedules import Rule
 from .admin import AdminFactory, R
-from .operations import OperationFactory, lease_list, lost_leases, message_list, seqs_or_raise
+from .operations import OperationFactory, lease_list, lost_leases, message_list, reported, seqs_or_raise
 from .publish_hooks import UNOBSERVED, PublishCall, PublishHooks
 from .types import T
 
@@ -73,20 +74,9 @@ class Transport(Generic[T], metaclass=TransportType):
         self._admin = AdminFactory(dispatcher, options.decoder)
         self._on_lost = partial(log.warning, "%s") if options.lost == "warn" else None
         self._hooks: PublishHooks | None = None
-        self._backlogs: dict[int, ThreadBacklog] = {}
 
     def __repr__(self) -> str:
         return repr_of(self, lambda: self._dispatcher.name)
-
-    @property
-    def _backlog(self) -> ThreadBacklog:
-        # Per process, because a forked child never gets its parent's results.
-        backlog = self._backlogs.get(os.getpid())
-        if backlog is None:
-            backlog = ThreadBacklog(self._options.max_in_flight, self._on_lost)
-            self._backlogs = {os.getpid(): backlog}
-            finish_before_exit(backlog)
-        return backlog
 
     # -- running operations -------------------------------------------------------------------------------
 
@@ -231,9 +221,13 @@ class Transport(Generic[T], metaclass=TransportType):
     ) -> futures.Future[int]:
         """Publish a message in the background and return a future of its id.
 
-        Many such messages share a request. The call only waits if `max_in_flight` messages are on their way. See
-        `publish` for the arguments. The future raises the error of a failed message, and so does the next `flush` or
-        `close`.
+        Many such messages share a request, and they wait through an outage. The call only waits while the buffer is
+        full. See `publish` for the arguments. The future raises the error of a failed message, and so does the next
+        `flush` or `close`. Until the program has seen that error, no later message of the group is stored.
+
+        Raises:
+            Unavailable: The buffer stayed full for `timeout`. This message was not sent.
+            RqfastError: An earlier message of the group has failed. This one was not sent.
 
         Example:
             >>> for order in orders:
@@ -245,62 +239,64 @@ class Transport(Generic[T], metaclass=TransportType):
             call = self._operations.publish(
                 group_id, event, priority, delay, rank, headers, dedup_id, key, if_waiting, expires
             )
-            return sending.follow(self._run_soon(call))
-
-    def _run_soon(self, call: Operation) -> futures.Future[Any]:
-        """Run an operation in the background, as soon as there is room."""
-        backlog = self._backlog
-        if not backlog.has_room:
-            self._dispatcher.check_thread()
-            backlog.wait_for_room()
-        future = self._dispatcher.expect(call, backlog)
-        try:
-            # Add it first. If the launch is interrupted, the future is removed again.
-            backlog.add(future)
-            self._dispatcher.launch(call)
-        except BaseException:
-            backlog.forget(future)
-            raise
-        return future
+            return sending.follow(self._dispatcher.start_soon(call))
 
     def flush(self) -> None:
         """Wait until all calls in the background are committed: those of `publish_soon`, and `ack` with `ack_soon`.
 
+        It waits for those of all threads. After `timeout` without progress, it gives up the calls of this thread. If
+        this thread has none, it gives up those of the others.
+
         Raises:
-            RqfastError: The first error since the last `flush`. A note says how many calls failed.
+            RqfastError: The first error that this thread has not seen or that no `flush` has raised. A note says how
+                many calls failed.
         """
-        if self._backlog.pending:
-            self._dispatcher.check_thread()
-        self._backlog.wait()
-        self._backlog.raise_failed()
+        outgoing = self._dispatcher.outgoing
+        # The calls before a fork belong to the parent.
+        if outgoing.pid == os.getpid():
+            if outgoing.streams.count:
+                self._dispatcher.check_thread()
+            outgoing.run(outgoing.flush(outgoing.own_stream()))
 
     def publish_many(
-        self, iterable: Iterable[PublishItem], *, atomic: bool = False, with_statements: Iterable[Sequence[Any]] = ()
+        self,
+        iterable: Iterable[PublishItem],
+        *,
+        atomic: bool = False,
+        with_statements: Iterable[Sequence[Any]] = (),
+        resume: str | None = None,
+        progress: Callable[[int], object] | None = None,
     ) -> array[int]:
         """Publish messages in order and return their ids, as an array of type 'q'.
 
-        Large inputs travel in batches of limited size. The order is kept in each group. Ids of different groups need
-        not rise with the items.
+        The input can be large, slow or endless. It is read in this thread, and its rows are sent as they come. The
+        order is kept in each group. Ids of different groups need not rise with the items. After Ctrl-C, a note of the
+        exception says how many rows are stored.
 
         Args:
             iterable: `Message` objects, or tuples `(group_id, event)` or `(group_id, event, priority)`.
             atomic: Publish all messages in one transaction or none. They must fit into one request: `max_batch`
                 messages and 1 MiB.
             with_statements: Only with `atomic`. Your own SQL statements, which commit with the messages. See `publish`.
+            resume: A name under which the queue stores how far this input has come. The same call again skips the
+                rows that are stored, and returns only the ids of the others. 1 to 1,024 bytes in UTF-8.
+            progress: Is called in this thread with the number of stored rows, including those that `resume` skips.
 
         Raises:
             PublishIncomplete: It stopped half-way. The error says which messages were published, and its
                 cause says why.
+            InvalidMessage: The rows that are stored under `resume` have changed; nothing was sent.
 
         Example:
-            >>> t.publish_many((order["customer"], order) for order in orders)
+            >>> t.publish_many(((order["customer"], order) for order in orders), resume="orders-2026-03")
         """
         with self._hooks.many() if self._hooks else UNOBSERVED as sending:
-            messages = sending.messages(iterable)
+            validation.validate_publish_many(atomic, with_statements, resume, progress)
             if atomic:
-                return sending.done(self._publish_atomic(messages, with_statements))
-            validation.validate_atomic(with_statements)
-            return sending.done(self._publish_stream(messages))
+                return sending.done(
+                    reported(self._publish_atomic(sending.messages(iterable), with_statements), progress)
+                )
+            return sending.done(self._publish_rows(self._row_feed(sending, resume, progress), iterable))
 
     def _publish_atomic(self, messages: Iterable[PublishItem], with_statements: Any) -> array[int]:
         transaction = self._operations.atomic(messages, with_statements)
@@ -308,20 +304,24 @@ class Transport(Generic[T], metaclass=TransportType):
             return array("q")
         return seqs_or_raise(self._dispatcher.wait(self._submit_all(transaction.publishes, transaction)))
 
-    def _publish_stream(self, messages: Iterable[PublishItem]) -> array[int]:
-        items = iter(messages)
-        buffer = self._operations.publish_buffer()
-        stream = PublishStream(buffer, self._submit_all, ResultSlot.abandon, self._options.window)
+    def _row_feed(
+        self, sending: PublishCall = UNOBSERVED, resume: Any = None, progress: Callable[[int], object] | None = None
+    ) -> RowFeed:
+        refusal = None
         try:
-            stream.fill(items)
-            while stream.started:
-                stream.absorb(self._dispatcher.wait(stream.started[0], stream.take_back))
-                stream.started.popleft()
-                stream.fill(items)
-        except BaseException:
-            stream.take_back()
-            raise
-        return stream.end()
+            # This also connects again after a fork.
+            self._dispatcher.start(())
+        except RqfastError as error:
+            refusal = error
+        outgoing = self._dispatcher.outgoing
+        stream = self._operations.row_stream(outgoing, sending.add_headers)
+        feed = RowFeed(stream, outgoing, self._dispatcher, self._operations.resume(resume), progress)
+        if refusal is not None:
+            feed.stop(refusal)
+        return feed
+
+    def _publish_rows(self, feed: RowFeed, rows: Iterable[PublishItem]) -> array[int]:
+        return publish_rows(feed, rows, self._dispatcher.run_steps, self._read, lambda touch: self._run(touch, touch))
 
     # -- claiming -----------------------------------------------------------------------------------------
 
@@ -359,7 +359,8 @@ class Transport(Generic[T], metaclass=TransportType):
             if lease is not None:
                 return lease
             # An ack in the background may make the next message of its group ready.
-            self._backlog.wait()
+            outgoing = self._dispatcher.outgoing
+            outgoing.run(outgoing.catch_up())
         leases = self._dispatcher.claim(call, [] if ack is None else [self._operations.ack(ack)], self._on_lost)
         return leases[0] if leases else None
 
@@ -444,7 +445,7 @@ class Transport(Generic[T], metaclass=TransportType):
             >>> t.ack(lease, publish=[("invoices", {"order": 7})])
         """
         if self._options.ack_soon and not publish and not with_statements:
-            self._run_soon(self._operations.ack(lease))
+            self._dispatcher.start_soon(self._operations.ack(lease))
             return
         messages = message_list(publish)
         with self._hooks.ack("ack", messages) if self._hooks and messages else UNOBSERVED as sending:
@@ -807,6 +808,17 @@ class Transport(Generic[T], metaclass=TransportType):
         """
         return self._run(self._admin.run_schedule(name))
 
+    def imports(self) -> list[ImportInfo]:
+        """Return the names that `publish_many(resume=)` has used in the last 30 days, in their order."""
+        return self._read(self._admin.imports())
+
+    def forget_import(self, name: str) -> bool:
+        """Forget how far an import has come, so that its name starts at the first row. Return whether there was one.
+
+        Its messages stay. If it is running, it stops with an error.
+        """
+        return self._run(self._admin.forget_import(name))
+
     def workers(self) -> list[WorkerInfo]:
         """Return the processes that run a `Worker` on this queue. A killed process stays for up to three minutes."""
         return self._read(self._admin.workers())
@@ -857,13 +869,23 @@ class Transport(Generic[T], metaclass=TransportType):
     def close(self) -> None:
         """Finish calls that have started, end waiting claims with `Closed`, and return leases that no caller received.
 
-        You can call it again.
+        It waits for calls in the background like `flush`. You can call it again.
 
         Raises:
             RqfastError: The transport is closed, but a message of `publish_soon` failed. This is the first error.
         """
-        self._dispatcher.close()
-        self._backlog.raise_failed()
+        outgoing = self._close()
+        if outgoing.pid == os.getpid() and (error := outgoing.take_error(outgoing.own_stream())) is not None:
+            raise error
+
+    def _close(self) -> ThreadOutgoing:
+        """Close it, and leave the errors of calls in the background to the caller."""
+        try:
+            self._dispatcher.close()
+        except (KeyboardInterrupt, SystemExit, TimeoutError):
+            self._dispatcher.outgoing.log_unreported()
+            raise
+        return self._dispatcher.outgoing
 
     def __enter__(self) -> Self:
         return self
@@ -877,4 +899,4 @@ class Transport(Generic[T], metaclass=TransportType):
             # The caller must see the block's own error.
             if error is None:
                 raise
-            log.error("%s", failed)
+            log.error("%s", with_notes(failed))

@@ -67,7 +67,6 @@ class WorkerApi:
         self.time_of_day: Callable[[], float] = transport._options.clock or time.time
         self.run_timers: Callable[[], Awaitable[None]] = dispatcher.timers.run
         self._admin = transport._admin
-        self._backlog = transport._backlog
         self._hooks = transport._hooks
 
     @property
@@ -77,8 +76,7 @@ class WorkerApi:
 
     def close_within(self, seconds: float) -> None:
         """Limit how long closing waits for the database, unless `publish_soon` has messages. Works in any thread."""
-        if not self._backlog.pending:
-            self._dispatcher.drain_until = min(self._dispatcher.drain_until, time.monotonic() + seconds)
+        self._dispatcher.drain_until = min(self._dispatcher.drain_until, time.monotonic() + seconds)
 
     async def close_backend(self) -> None:
         """Close the connections of a transport whose `close` was cancelled."""

@@ -19,7 +19,8 @@ from ..hub.client import HubClient
 from .cluster import Cluster
 from .http import EXECUTE, READ_SNAPSHOT, READ_WEAK, RqliteClient, deadline_in
 from .lane import Lane, read_lane_numbers
-from .replies import ReplyKind
+from .replies import ReplyKind, too_large
+from .request_size import RequestSize
 from .setup import QueueSetup
 
 R = TypeVar("R")
@@ -39,7 +40,6 @@ class RqliteBackend(Backend):
         open_timeout: how long `open` waits for a leader, in seconds.
     """
 
-    max_request_size = 1 << 20
     is_replicated = True
     prepare_statement = staticmethod(to_rqlite)
 
@@ -60,6 +60,8 @@ class RqliteBackend(Backend):
         self.key: Hashable = ("rqlite", frozenset(nodes), options.queue)
         self.location: str = ",".join(nodes)
         self.timeout: float = timeout
+        self.outage_timeout: float = timeout
+        self._size = RequestSize(timeout)
         self.statements: Statements = Statements(options.queue)
         self._clock = QueueClock(options.clock)
         self.clock: QueueClock = self._clock
@@ -70,9 +72,13 @@ class RqliteBackend(Backend):
         self._texts = StatementTexts(self.statements.queue, True, self.statements.operate, self.statements.operations)
         self.hub: HubClient = HubClient(chosen_hub(options), options.queue, self.statements)
         self.lanes: Sequence[Lane] = [
-            Lane(self._client, self.statements, self._texts, self._clock, self.hub, options.dedup_window)
+            Lane(self._client, self.statements, self._texts, self._clock, self.hub, options.dedup_window, self._size)
             for _ in range(LANES)
         ]
+
+    @property
+    def max_request_size(self) -> int:
+        return self._size.max_size
 
     @property
     def opening_status(self) -> str:
@@ -147,8 +153,8 @@ class RqliteBackend(Backend):
             raise OutcomeUnknown(f"{result.text}; another copy may still be applied")
         if result.kind is ReplyKind.NUMBER_REFUSED:
             raise TransactionRefused
-        if result.error is not None:
-            raise result.error
+        if result.error is not None or result.is_too_large:
+            raise result.error or too_large(node, len(body))
         replies = program.replies(result.rows) if result.kind is ReplyKind.APPLIED else None
         if replies is None:
             raise OutcomeUnknown(result.text)

@@ -19,7 +19,7 @@ from .cluster import Cluster
 from .identity import NAME, Identity
 from .leader import LeaderFinder, lookup_pause
 from .post import Endpoint, Post, check_encoding, http_reply
-from .replies import HttpReply, ReplyKind, SendResult, classify_exception, classify_reply
+from .replies import HttpReply, ReplyKind, SendResult, classify_exception, classify_reply, too_large
 from .retry import BYTES_A_SECOND, FIRST_PAUSE, LONGEST_PAUSE
 from .timeouts import SharedTimeouts
 
@@ -166,6 +166,7 @@ class RqliteClient:
 
     async def _outcome(self, post: Post, names: list[str]) -> SendResult:
         result = await self.identity.check(post.node, await self._classified(post, names), names)
+        result.names = names
         self._update_cluster(post.node, result)
         return result
 
@@ -182,7 +183,7 @@ class RqliteClient:
         try:
             reply = await post.reply(self._endpoint(post))
             result = classify_reply(reply, names, self._lane_table)
-            result.unreachable = result.kind is ReplyKind.UNKNOWN and not reply.by_rqlite
+            result.unreachable = result.kind is ReplyKind.UNKNOWN and not (reply.by_rqlite or result.is_too_large)
         except asyncio.CancelledError:
             raise
         except Exception as error:
@@ -193,6 +194,8 @@ class RqliteClient:
         return result
 
     def _update_cluster(self, node: str, result: SendResult) -> None:
+        if result.is_too_large:
+            return
         if result.leader:
             self.cluster.lost(node)
             self.cluster.redirected(result.leader)
@@ -254,8 +257,8 @@ class RqliteClient:
                     # A new leader may not have applied its log yet. A linearizable read waits for that.
                     path = READ_LINEARIZABLE
                     continue
-                if result.error is not None:
-                    raise result.error
+                if result.error is not None or result.is_too_large:
+                    raise result.error or too_large(node, len(body))
                 text = f"{node}: {result.text}"
                 stalled = node if path.startswith(READ_LINEARIZABLE) and result.text.endswith(STALLED) else None
                 if result.text == NO_ANSWER:

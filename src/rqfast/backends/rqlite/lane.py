@@ -12,7 +12,18 @@ import orjson
 
 from ..._core import Batch, Program, Reply, Request, StatementTexts, encode_program, merge, shortest_program
 from ...call_future import cancel_tasks
-from ...errors import DuplicateMessage, MalformedReply, OutcomeUnknown, RqfastError, StatementError, TransactionRefused
+from ...errors import (
+    DuplicateMessage,
+    MalformedReply,
+    NoResults,
+    OutcomeUnknown,
+    RequestTooLarge,
+    RqfastError,
+    SchemaError,
+    StatementError,
+    TransactionRefused,
+    Unavailable,
+)
 from ...options import default_worker_id
 from ...sql import Statements
 from ..base import Rows
@@ -20,13 +31,16 @@ from ..clock import QueueClock
 from ..hub.client import HubClient
 from .http import EXECUTE, READ_LINEARIZABLE, SILENCE_TIMEOUT, RqliteClient, deadline_in, unless_answered
 from .leader import lookup_pause
-from .replies import ReplyKind, SendResult
+from .replies import ReplyKind, SendResult, too_large
+from .request_size import MIN_BODY, RequestSize
 from .retry import MAX_COPIES, Action, RequestState, next_step
 
 T = TypeVar("T")
 
 # The database deletes a lane's row after an idle day. Register a new one long before that.
 MAX_IDLE = 6 * 3600.0
+# After this many seconds, a missing row no longer proves that a request was not applied.
+MAX_DOUBT = 23 * 3600.0
 # How long a request that is safe to repeat may take, in seconds.
 MAX_WAIT = 3600.0
 
@@ -41,6 +55,7 @@ class Lane:
     clock: QueueClock
     hub: HubClient
     window: float
+    size: RequestSize
     holder: str = field(default_factory=default_worker_id)
     progress: RequestState = field(default_factory=RequestState)
     _used: float = 0.0
@@ -67,23 +82,31 @@ class Lane:
     def last_error(self) -> str:
         return self.progress.text
 
+    def begin(self) -> None:
+        self.progress = RequestState()
+
     def stop_waiting(self) -> None:
         self.progress.abandoned = True
         self.progress.again_at = 0.0
         self.hub.stop_waiting(self.name)
 
     async def send(self, batch: Batch) -> Reply | None:
-        """Send a batch until its outcome is known. Return None if it was abandoned and not applied.
+        """Send a batch until its outcome is known. Return None if it was not applied and never will be.
+
+        That happens if it was abandoned, or if it needs smaller requests.
 
         Raises:
             StatementError, SchemaError, ConfigError: a retry cannot succeed.
         """
-        self.progress = RequestState()
         try:
             await self._register()
             return await self._send_through_hub(batch) or await self._send_until_decided(batch)
+        except asyncio.CancelledError:
+            # The next batch must not take the results of this one for its own.
+            self.rotate()
+            raise
         except Exception as error:
-            if _was_rolled_back(error):
+            if _was_rolled_back(error) or isinstance(error, RequestTooLarge):
                 # Any later copy fails too, or finds its number used up.
                 raise
             self.rotate()
@@ -91,6 +114,8 @@ class Lane:
                 raise OutcomeUnknown(
                     f"this call may have taken effect: its first request got no answer, the second was refused: {error}"
                 ) from error
+            if self.progress.abandoned and isinstance(error, Unavailable):
+                return None
             raise
 
     async def _register(self) -> None:
@@ -130,13 +155,13 @@ class Lane:
         refusal: RqfastError | None = None
         copies: dict[asyncio.Task[SendResult], str] = {}
         try:
-            while True:
-                node = await self._wait_for_leader()
-                if node is None:
-                    return None
-                step, result = await self._send_and_wait(program, node, copies)
+            while (node := await self._wait_for_leader()) is not None:
+                body, names = self._encode(program)
+                if not self.progress.body and not self._measure(batch, len(body)):
+                    break
+                step, result = await self._send_and_wait(program, node, body, names, copies)
                 if step is Action.GIVE_UP:
-                    return None
+                    break
                 if step is Action.RAISE:
                     assert result.error is not None
                     refusal = await self._explain_refusal(batch, program, result.error)
@@ -144,19 +169,43 @@ class Lane:
                         raise refusal
                     # Send an empty request, and raise the error once it is applied. Without a refusal, send again.
                     continue
-                is_over, reply = await self._parse_reply(program, step, result)
+                is_over, reply = await self._parse_reply(batch, program, step, result)
                 if is_over:
                     self._record_number()
-                    if refusal is not None and reply is None:
-                        raise refusal
-                    return reply
+                    return self._conclude(batch, reply, refusal, node)
                 if not self._registered:
                     await self._register()
                     program = self._next_program(batch)
                 await self._back_off()
+            return None
         finally:
             if copies:
                 await cancel_tasks(*copies)
+
+    def _measure(self, batch: Batch, body: int) -> bool:
+        """Note the size of a request before its first copy. Return False if it must be split instead."""
+        self.progress.body = body
+        if body <= MIN_BODY // 2 or not batch.is_splittable:
+            return True
+        if body > MIN_BODY:
+            self.progress.slow_at = asyncio.get_running_loop().time() + self.size.slow
+        # If a hub may still apply it, it keeps its number.
+        return self.size.fits(batch.size, body) or body <= MIN_BODY or self.progress.ambiguous
+
+    def _conclude(self, batch: Batch, reply: Reply | None, refusal: RqfastError | None, node: str) -> Reply | None:
+        """Return the reply. If an empty request took the number, raise its reason unless smaller requests can help."""
+        progress = self.progress
+        if reply is not None:
+            self.size.on_reply(progress.body, progress.slow_at - self._used)
+        elif refusal is not None:
+            raise refusal
+        elif progress.is_too_large:
+            if progress.body <= MIN_BODY or not batch.is_splittable:
+                raise too_large(node, progress.body)
+            self.size.on_refused(batch.size, progress.body)
+        elif progress.must_use_up_number:
+            self.size.on_slow(batch.size, progress.body)
+        return reply
 
     async def _explain_refusal(self, batch: Batch, program: Program, error: RqfastError) -> RqfastError | None:
         """Return the error for a request that was rolled back, None to send it again. Raise any other error.
@@ -176,14 +225,15 @@ class Lane:
         self.progress.must_use_up_number = self.progress.ambiguous
         return error
 
-    async def _parse_reply(self, program: Program, step: Action, result: SendResult) -> tuple[bool, Reply | None]:
+    async def _parse_reply(
+        self, batch: Batch, program: Program, step: Action, result: SendResult
+    ) -> tuple[bool, Reply | None]:
         """Return whether the outcome is known, and the reply. None means that an empty request used up the number."""
         if step not in (Action.DONE, Action.READ_AGAIN):
             return False, None
         try:
             if step is Action.DONE:
-                # The number of rows identifies the empty request. If the program has as many, `replies` refuses them.
-                if self._uses_up_number and len(result.rows) == len(self._empty_program().names) != len(program.names):
+                if self._uses_up_number and result.names != program.names:
                     return True, None
                 replies = program.replies(program.general_slots(result.rows, result.results))
                 if replies is not None:
@@ -193,13 +243,16 @@ class Lane:
             replies = await self._reread_results(program)
         except MalformedReply as garbled:
             self.progress.unsure, self.progress.text = True, str(garbled)
-            if self._uses_up_number:
+            # Calls that still have callers are sent again, so it must be certain that they were not applied.
+            if self._uses_up_number and (isinstance(garbled, NoResults) or not batch.has_callers):
                 self.rotate()
                 return True, None
             return False, None
         if replies is not None:
             return True, replies[0]
         if not await self._can_use(self._number + 1):
+            if asyncio.get_running_loop().time() - self._used > MAX_DOUBT:
+                raise SchemaError("the database has forgotten this client, which it does after a day without requests")
             # The lane's row is gone, so the request was not applied and never will be.
             self.rotate()
         return False, None
@@ -232,25 +285,28 @@ class Lane:
     async def _back_off(self) -> None:
         await asyncio.sleep(self.progress.next_pause())
 
-    def _next_copy(self, program: Program) -> tuple[bytes, list[str]]:
-        """Return the body of the next copy and the names of its statements. The copy counts as sent."""
+    def _encode(self, program: Program) -> tuple[bytes, list[str]]:
+        """Return the body of the next copy and the names of its statements."""
+        if self.progress.ambiguous and asyncio.get_running_loop().time() >= self.progress.slow_at:
+            # Another large copy would only make a slow link slower.
+            self.progress.must_use_up_number = True
         if self._uses_up_number and self.progress.ambiguous:
             program = self._empty_program()
-        body = encode_program(program.statements(self.clock.now()))
-        self.progress.sent(asyncio.get_running_loop().time(), len(body))
-        return body, program.names
+        return encode_program(program.statements(self.clock.now())), program.names
 
-    def _send_copy(self, program: Program, node: str, copies: dict[asyncio.Task[SendResult], str]) -> None:
-        copies[self.client.start_attempt(node, EXECUTE, *self._next_copy(program))] = node
+    def _send_copy(self, node: str, body: bytes, names: list[str], copies: dict[asyncio.Task[SendResult], str]) -> None:
+        self.progress.sent(asyncio.get_running_loop().time(), len(body))
+        copies[self.client.start_attempt(node, EXECUTE, body, names)] = node
 
     async def _send_and_wait(
-        self, program: Program, node: str, copies: dict[asyncio.Task[SendResult], str]
+        self, program: Program, node: str, body: bytes, names: list[str], copies: dict[asyncio.Task[SendResult], str]
     ) -> tuple[Action, SendResult]:
         """Send a copy and wait for a reply. A single copy that is answered soon needs no task."""
         if copies:
-            self._send_copy(program, node, copies)
+            self._send_copy(node, body, names, copies)
             return await self._wait_for_reply(program, copies, SILENCE_TIMEOUT)
-        sent = await self.client.attempt(node, EXECUTE, *self._next_copy(program))
+        self.progress.sent(asyncio.get_running_loop().time(), len(body))
+        sent = await self.client.attempt(node, EXECUTE, body, names)
         if isinstance(sent, SendResult):
             self.progress.open -= 1
             return next_step(self.progress, sent), sent
@@ -289,7 +345,7 @@ class Lane:
         elsewhere = leader is not None and leader not in copies.values()
         # The reply may have been lost, so after a while send to the same node again.
         if elsewhere or asyncio.get_running_loop().time() >= self.progress.again_at:
-            self._send_copy(program, leader or last, copies)
+            self._send_copy(leader or last, *self._encode(program), copies)
         if len(copies) > MAX_COPIES:
             oldest = next(iter(copies))
             del copies[oldest]

@@ -23,6 +23,7 @@ from ...errors import (
     ConfigError,
     DuplicateMessage,
     MalformedReply,
+    RequestTooLarge,
     RqfastError,
     SchemaError,
     StatementError,
@@ -124,6 +125,10 @@ class SendResult:
     was_repeated: bool = False
     # All that the server said about each statement.
     results: list[Any] = field(default_factory=list)
+    # The status was 413.
+    is_too_large: bool = False
+    # The names of the statements of this copy.
+    names: list[str] = field(default_factory=list)
 
 
 def classify_reply(reply: HttpReply, statements: list[str], lane_table: str) -> SendResult:
@@ -141,6 +146,8 @@ def classify_reply(reply: HttpReply, statements: list[str], lane_table: str) -> 
                 "with the rights execute, query and status"
             )
         )
+    if reply.status == 413:
+        return SendResult(ReplyKind.UNKNOWN, f"{reply.status} {text}", is_too_large=True)
     plain = tls_required_error(reply.body, reply.node) if reply.status == 400 else None
     if plain is not None:
         return _fatal(plain)
@@ -191,6 +198,14 @@ def _of_slots(errors: list[tuple[int, str]], node: str, statements: list[str], l
             )
         )
     return _fatal(StatementError(f"{node}: {text} ({name}); {became}", text, name))
+
+
+def too_large(node: str, size: int) -> RequestTooLarge:
+    """Return the error for a request that was refused with 413 and cannot be split."""
+    return RequestTooLarge(
+        f"{node} refused a request of {size:,} bytes as too large (HTTP 413); nothing was applied. Publish a smaller "
+        "message or transaction, or raise the limit of the proxy, such as client_max_body_size of nginx"
+    )
 
 
 def describe_error(error: BaseException) -> str:

@@ -8,6 +8,7 @@ is gone, no copy was applied or ever will be.
 from __future__ import annotations
 
 import enum
+import math
 from dataclasses import dataclass
 
 from .replies import ReplyKind, SendResult
@@ -35,7 +36,7 @@ class RequestState:
 
     `open` copies wait for a reply. It is `unsure` if a copy that is no longer open may have been applied, and
     `abandoned` if no caller waits. If a guard refused one copy but another may still succeed, an empty request
-    `must_use_up_number`.
+    `must_use_up_number`. That also ends a request that `is_too_large`, or a large one that has no reply at `slow_at`.
     """
 
     open: int = 0
@@ -46,6 +47,10 @@ class RequestState:
     text: str = ""
     patience: float = FIRST_PATIENCE
     again_at: float = 0.0
+    slow_at: float = math.inf
+    is_too_large: bool = False
+    # The bytes of the request.
+    body: int = 0
 
     @property
     def ambiguous(self) -> bool:
@@ -57,6 +62,8 @@ class RequestState:
         self.open += 1
         # A large request takes the server longer, and a second copy doubles that.
         self.again_at = now + self.patience + size / BYTES_A_SECOND
+        if not self.must_use_up_number:
+            self.again_at = min(self.again_at, max(now, self.slow_at))
         self.patience = min(self.patience * 2, LONGEST_PATIENCE)
 
     def next_pause(self) -> float:
@@ -77,6 +84,9 @@ def next_step(progress: RequestState, result: SendResult) -> Action:
     progress.text = result.text
     if result.kind is ReplyKind.UNKNOWN:
         progress.unsure = True
+    if result.is_too_large:
+        progress.is_too_large = progress.must_use_up_number = True
+        return Action.SEND
     if progress.open:
         return Action.WAIT
     if progress.abandoned and not progress.unsure:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Any, TypeVar
 
 from ..._core import Batch, Publish, Reply, ReplySummary, Request
-from ...errors import Unavailable
+from ...errors import Unavailable, Undecided
 from ...sql import Statements
 from ...sql.user_statements import for_sqlite
 from ..base import Backend, ClaimFilter, Query, WorkFound
@@ -33,10 +33,23 @@ class SqliteLane:
         # The lane for the hub, and its last number. The database's own lane belongs to its thread.
         self._name = ""
         self._number = 0
+        # The request that the hub may still apply, and its batch.
+        self._in_doubt: tuple[Request, Batch] | None = None
         self.may_be_applied: bool = False
+
+    def begin(self) -> None:
+        self.may_be_applied = False
 
     async def send(self, batch: Batch) -> Reply | None:
         """Run a batch as one transaction. It cannot be interrupted."""
+        if self._in_doubt is not None and self._in_doubt[1] is not batch:
+            try:
+                await self._decide()
+            except Undecided as error:
+                # The earlier request could be applied after this one.
+                raise Unavailable(
+                    f"{self._database.path}: {error.__cause__}; nothing was applied, try again"
+                ) from error
         self.may_be_applied = True
         reply = await self._send_through_hub(batch) or await self._run(self._database.run, batch)
         self.may_be_applied = False
@@ -51,20 +64,29 @@ class SqliteLane:
 
     async def _send_through_hub(self, batch: Batch) -> Reply | None:
         """Return the reply. None means that the batch was not applied and never will be."""
+        if self._in_doubt is not None:
+            return await self._decide()
         if not self._hub.takes(batch):
             return None
         if not self._name:
             await self.open()
         request = self._database.request(batch, self._name, self._number + 1)
+        self._in_doubt = request, batch
         reply, in_doubt = await self._hub.send(request)
-        if reply is not None:
-            self._number += 1
-            return reply
-        if not in_doubt:
-            return None
+        if reply is None and in_doubt:
+            return await self._decide()
+        self._in_doubt = None
+        self._number += reply is not None
+        return reply
+
+    async def _decide(self) -> Reply | None:
+        """Return the reply to the request that is in doubt, or None if it was not applied."""
+        assert self._in_doubt is not None
         # The number will be used up.
         self._name = ""
-        return await self._run(self._database.decide, request)
+        reply = await self._run(self._database.decide, self._in_doubt[0])
+        self._in_doubt = None
+        return reply
 
     def stop_waiting(self) -> None:
         """Do nothing. A transaction ends by itself within `busy_timeout`."""
@@ -78,7 +100,6 @@ class SqliteBackend(Backend):
         thread: the thread that runs all writes. Clones share it, and the connection.
     """
 
-    max_request_size = 8 << 20
     is_replicated = False
     prepare_statement = staticmethod(for_sqlite)
     timeout = float("inf")
@@ -89,6 +110,7 @@ class SqliteBackend(Backend):
         self._pid = os.getpid()
         self._thread = thread or WriteThread()
         self._user_connections = UserConnectionPublisher(database)
+        self.outage_timeout: float = database.busy_timeout
         self.key: Hashable = database.key
         self.location: str = database.path
         self.statements: Statements = database.statements
@@ -96,6 +118,10 @@ class SqliteBackend(Backend):
         self.now: Callable[[], float] = database.clock.now
         self.hub: HubClient = HubClient(hub, database.queue, database.statements)
         self.lanes: Sequence[SqliteLane] = [SqliteLane(database, self._thread, self.hub)]
+
+    @property
+    def max_request_size(self) -> int:
+        return 8 << 20
 
     @property
     def opening_status(self) -> str:

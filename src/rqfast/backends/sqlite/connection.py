@@ -127,6 +127,21 @@ class Connection:
             self._write_lock = WriteLock(self._path)
         return self._write_lock
 
+    def begin(self, busy_timeout: float) -> None:
+        """Begin a transaction, and wait this long for SQLite's lock. Call it inside `run`."""
+        db = self._db
+        if db is None:
+            raise sqlite3.ProgrammingError("a signal handler has forked")
+        if busy_timeout == self._busy_timeout:
+            db.execute("BEGIN IMMEDIATE")
+            return
+        [(before,)] = db.execute("PRAGMA busy_timeout").fetchall()
+        try:
+            db.execute(f"PRAGMA busy_timeout={int(busy_timeout * 1000)}").fetchall()
+            db.execute("BEGIN IMMEDIATE")
+        finally:
+            db.execute(f"PRAGMA busy_timeout={before}").fetchall()
+
     def roll_back(self) -> None:
         """End the open transaction, if there is one. Call it inside `run`."""
         db = self._db

@@ -13,6 +13,7 @@ import time
 import uuid
 import weakref
 from collections.abc import Hashable
+from contextlib import suppress
 from functools import partial
 from itertools import count
 from operator import call
@@ -25,12 +26,13 @@ from ...errors import (
     Closed,
     ConfigError,
     DuplicateMessage,
-    OutcomeUnknown,
+    NoResults,
     QueueMissing,
     RqfastError,
     SchemaError,
     TransactionRefused,
     Unavailable,
+    Undecided,
 )
 from ...options import TransportOptions, default_worker_id
 from ...sql import Statements, migrations
@@ -55,6 +57,8 @@ from .reader import SqliteReader, read_snapshot
 log: logging.Logger = logging.getLogger("rqfast")
 
 SYNCHRONOUS = ("OFF", "NORMAL", "FULL", "EXTRA")
+# How long a repeated batch of streams waits for the lock, in seconds. A short wait notices a timeout or Ctrl-C soon.
+RETRY_BUSY_TIMEOUT = 0.1
 
 
 def _prepare(synchronous: str, busy_timeout: float, db: sqlite3.Connection) -> None:
@@ -96,7 +100,7 @@ class SqliteDatabase:
         self.clock: QueueClock = QueueClock(options.clock)
         self.statements: Statements = Statements(options.queue)
         self._create = options.create
-        self._busy_timeout = busy_timeout
+        self.busy_timeout: float = busy_timeout
         self._window = options.dedup_window
         self._decode = options.decoder
         self._worker_id = ""
@@ -278,7 +282,7 @@ class SqliteDatabase:
             rows: list[Any] = []
             self._sent = batch, program, rows
             try:
-                self._transaction(program.statements(self.clock.now()), rows)
+                self._transaction(program.statements(self.clock.now()), rows, self._is_retry(batch))
             except sqlite3.Error as error:
                 name = program.names[self._statement_index] if self._statement_index >= 0 else self._phase
                 if attempt == 1 and self._statement_index == 0 and "NOT NULL" in str(error):
@@ -293,6 +297,10 @@ class SqliteDatabase:
                 raise self.as_error(error, name) from error
             break
         return self._committed(program, rows)
+
+    def _is_retry(self, batch: Batch) -> bool:
+        """Return whether a batch has only calls of streams, which have already waited for the lock."""
+        return 0 < batch.since <= time.monotonic() - self.busy_timeout and batch.stream_calls == batch.rows
 
     def _committed(self, program: Program | SingleProgram, rows: list[Any]) -> Reply:
         """Return the reply to a transaction."""
@@ -354,15 +362,18 @@ class SqliteDatabase:
         An empty request takes its number, unless it was used.
 
         Raises:
-            OutcomeUnknown: the database does not answer.
+            Undecided: the database does not answer.
         """
         try:
             self._transaction(merge(self._texts, [Request(request.lane, request.number)]).statements(self.clock.now()))
             return None
         except sqlite3.IntegrityError:
-            return self._reread_results(merge(self._texts, [request]))
+            # An earlier call of this method may have taken the number.
+            with suppress(NoResults):
+                return self._reread_results(merge(self._texts, [request]))
+            return None
         except sqlite3.Error as error:
-            raise OutcomeUnknown(
+            raise Undecided(
                 f"{self.path}: {error}; the hub did not answer, so this call may have taken effect"
             ) from error
 
@@ -449,20 +460,25 @@ class SqliteDatabase:
             self.open()
         return self._writer
 
-    def _transaction(self, program: list[list[Any]], rows: list[Any] | None = None) -> list[list[Any]]:
+    def _transaction(
+        self, program: list[list[Any]], rows: list[Any] | None = None, is_retry: bool = False
+    ) -> list[list[Any]]:
         """Run statements. Add the rows of each to `rows`, and None after the commit."""
         # `run` has checked the connection for the transactions of batches.
         connection = self._connection() if rows is None else self._writer
         self._statement_index, self._phase = -1, "begin"
-        return connection.run(partial(self._write, program, [] if rows is None else rows))
+        return connection.run(partial(self._write, program, [] if rows is None else rows, is_retry))
 
-    def _write(self, program: list[list[Any]], rows: list[Any], db: sqlite3.Connection) -> list[list[Any]]:
+    def _write(
+        self, program: list[list[Any]], rows: list[Any], is_retry: bool, db: sqlite3.Connection
+    ) -> list[list[Any]]:
         # This runs again if a signal handler forks.
         rows.clear()
         lock = self._writer.write_lock()
         try:
-            lock.acquire(self._busy_timeout)
-            db.execute("BEGIN IMMEDIATE")
+            seconds = min(self.busy_timeout, RETRY_BUSY_TIMEOUT) if is_retry else self.busy_timeout
+            lock.acquire(seconds)
+            self._writer.begin(seconds)
             for self._statement_index, statement in enumerate(program):
                 rows.append(list(map(list, db.execute(statement[0], statement[1:]))))
             self._statement_index, self._phase = -1, "commit"
@@ -479,7 +495,7 @@ class SqliteDatabase:
         """Translate a SQLite error for the caller."""
         if is_busy(error):
             return Unavailable(
-                f"{self.path}: locked by another program for {self._busy_timeout:g} s; nothing was applied, "
+                f"{self.path}: locked by another program for {self.busy_timeout:g} s; nothing was applied, "
                 "try again or raise busy_timeout="
             )
         return translate_error(error, self.path, doing)

@@ -1,0 +1,287 @@
+# Streams: the calls of producers that do not wait for each commit. docs/design.md has their rules.
+#
+# They are in the core so that no signal can interrupt a change of their state.
+
+
+@cython.final
+cdef class Failures:
+    """The calls that have failed since the last report.
+
+    Attributes:
+        error: a copy of the first error.
+        started: how many calls there were, with those that succeeded.
+        count: how many failed.
+        messages: how many of these were publishes.
+        unknown: how many of them all may have taken effect.
+    """
+
+    cdef readonly object error
+    cdef public Py_ssize_t started
+    cdef readonly Py_ssize_t count
+    cdef readonly Py_ssize_t messages
+    cdef readonly Py_ssize_t unknown
+
+    cdef int _add(self, Operation call, object error) except -1:
+        if self.error is None:
+            self.error = _copy(error)
+        self.count += 1
+        self.messages += call.kind == IS_PUBLISH
+        self.unknown += isinstance(error, OutcomeUnknown)
+        return 0
+
+
+@cython.final
+cdef class Fence:
+    """A failed message of a group. Messages of the group fail too if they were made after it and before `lifted_at`."""
+
+    cdef str group
+    cdef object error
+    cdef long long made
+    cdef long long lifted_at
+    cdef bint is_background
+
+    cdef bint _stops(self, long long made):
+        return self.made <= made < self.lifted_at
+
+    cdef object _refusal(self, bint is_retried=False):
+        # Return the error for a message behind the fence. It has the kind of the cause, unless that would be untrue.
+        text = (f"an earlier message of group {self.group!r} failed, so this call was not sent and nothing was applied; "
+                f"the cause: {self.error}")
+        if is_retried or isinstance(self.error, (Unavailable, OutcomeUnknown)):
+            error = Unavailable(text)
+        else:
+            kinds = [kind for kind in (StatementError, SchemaError, ConfigError, Closed) if isinstance(self.error, kind)]
+            error = (kinds[0] if kinds else RqfastError)(text)
+        error.__cause__ = self.error
+        return error
+
+
+@cython.final
+cdef class Streams:
+    """All streams of one connection, and the fences of its groups.
+
+    Args:
+        max_count, max_size: the room for calls in the background, and for their bytes.
+        ignores_lost: a lost lease is no failure.
+
+    Attributes:
+        active: the streams that have calls, as keys.
+        count: how many calls in the background have not ended.
+        oldest: none of these calls has a smaller number.
+        failures: those of all calls in the background.
+    """
+
+    cdef Py_ssize_t max_count
+    cdef Py_ssize_t max_size
+    cdef bint ignores_lost
+    cdef readonly dict active
+    cdef readonly Py_ssize_t count
+    cdef Py_ssize_t size
+    cdef readonly long long oldest
+    cdef public Failures failures
+    cdef public bint is_closed
+    cdef dict fences
+    cdef object lifted
+    # Calls that wait in the batcher may have to fail.
+    cdef bint has_news
+
+    def __init__(self, Py_ssize_t max_count=0, Py_ssize_t max_size=0, bint ignores_lost=False):
+        self.max_count = max_count
+        self.max_size = max_size
+        self.ignores_lost = ignores_lost
+        self.active = {}
+        self.oldest = LLONG_MAX
+        self.failures = Failures()
+        self.fences = {}
+        self.lifted = deque()
+
+    @property
+    def has_room(self):
+        """True if another call in the background fits."""
+        return self.count < self.max_count and self.size < self.max_size
+
+    def advance(self):
+        """Remove the calls that have ended."""
+        cdef Stream stream
+        for stream in list(self.active):
+            stream._advance()
+        self.oldest = LLONG_MAX
+        for stream in self.active:
+            if stream.is_background:
+                self.oldest = min(self.oldest, stream._oldest())
+
+    def lift(self, str group, long long made):
+        """Note that the program has seen the error of the message with this number."""
+        cdef Fence fence = self.fences.get(group)
+        if fence is not None and fence.made <= made:
+            self._lift(fence)
+
+    def lift_all(self):
+        """Note that the program has seen the errors of all calls in the background."""
+        cdef Fence fence
+        for fence in list(self.fences.values()):
+            if fence.is_background:
+                self._lift(fence)
+
+    def abort(self, not_sent, in_flight):
+        """Fail all calls that have no result, with one of these errors."""
+        cdef Stream stream
+        cdef Operation call
+        for stream in list(self.active):
+            for call in list(stream.calls):
+                if not call._is_abandoned():
+                    call._fail(_copy(in_flight if call.is_sent else not_sent))
+
+    cdef int _lift(self, Fence fence) except -1:
+        if fence.lifted_at == LLONG_MAX:
+            fence.lifted_at = _calls_made + 1
+            self.lifted.append(fence)
+        return 0
+
+    cdef Fence _fence(self, Publish call, object error):
+        # Return the fence of a message that has failed.
+        cdef Fence fence = self.fences.get(call.group)
+        if fence is None or not (fence._stops(call.made) or fence.lifted_at == LLONG_MAX):
+            fence = Fence.__new__(Fence)
+            fence.group, fence.error, fence.made, fence.lifted_at = call.group, _copy(error), call.made, LLONG_MAX
+            fence.is_background = call.stream.is_background
+            self.fences[call.group] = fence
+        fence.made = min(fence.made, call.made)
+        self.has_news = True
+        return fence
+
+    cdef int _forget_fences(self, Operation call) except -1:
+        # Calls arrive in their order. So once a later one is here, a lifted fence has stopped all that it must.
+        cdef Fence fence
+        while self.lifted and (<Fence>self.lifted[0]).lifted_at <= call.made:
+            fence = self.lifted.popleft()
+            if self.fences.get(fence.group) is fence:
+                del self.fences[fence.group]
+        return 0
+
+    cdef bint _refuses(self, Operation call) except -1:
+        # Fail a call that must not be sent, and return whether it was one.
+        cdef Publish publish
+        cdef Fence fence
+        if call._is_given_up():
+            call._fail(_copy(call.stream.reason))
+            return True
+        if not self.fences or call.kind not in (IS_PUBLISH, IS_TRANSACTION):
+            return False
+        for publish in (<Transaction>call).publishes if call.kind == IS_TRANSACTION else (call,):
+            fence = self.fences.get(publish.group)
+            if fence is None or not fence._stops(publish.made):
+                continue
+            if call.stream is None:
+                # Its caller waits, and gets the error now.
+                self._lift(fence)
+            elif not call.stream.is_background:
+                (<RowStream>call.stream).fences.add(fence)
+            # A worker repeats an ack that is unavailable. After another error, it would run the handler again.
+            call._fail(fence._refusal(call.kind == IS_TRANSACTION and bool((<Transaction>call).settlements)))
+            return True
+        return False
+
+
+cdef class Stream:
+    """The calls of one producer that have not ended, in their order.
+
+    Attributes:
+        timeout: how long a wait for them may last without progress, in seconds.
+        failures: those of its own calls.
+        reason: the error for the calls that were given up, or None.
+    """
+
+    cdef Streams streams
+    cdef object calls
+    cdef Py_ssize_t size
+    cdef readonly bint is_background
+    cdef public double timeout
+    cdef public Failures failures
+    cdef readonly object reason
+    cdef long long given_up_to
+
+    def __init__(self, Streams streams not None, double timeout):
+        self.streams = streams
+        self.calls = deque()
+        self.is_background = True
+        self.timeout = timeout
+        self.failures = Failures()
+
+    def __len__(self):
+        return len(self.calls)
+
+    def check(self, Operation call not None):
+        """Raise the error that keeps a new call out. That reports the failure of its group."""
+        cdef Fence fence
+        if self.streams.is_closed:
+            raise Closed("this transport was closed")
+        if self.streams.fences and call.kind == IS_PUBLISH:
+            fence = self.streams.fences.get((<Publish>call).group)
+            if fence is not None and fence.lifted_at == LLONG_MAX:
+                self.streams._lift(fence)
+                raise fence._refusal()
+
+    def add(self, Operation call not None):
+        """Add a call in the background. It has ended when its future has."""
+        self._add(call)
+        self.failures.started += 1
+        self.streams.failures.started += 1
+        self.streams.count += 1
+        self.streams.size += call._size()
+        self.streams.oldest = min(self.streams.oldest, call.made)
+
+    def advance(self):
+        """Remove the calls at its front that have ended."""
+        self._advance()
+
+    def unfinished(self):
+        """Return its calls that have no result."""
+        cdef Operation call
+        return [call for call in list(self.calls) if not call._is_abandoned()]
+
+    def has_ended(self, long long made):
+        """Return True if all its calls up to this number have ended."""
+        return self._oldest() > made
+
+    def give_up(self, long long made, error):
+        """Send none of its calls up to this number again. The batcher fails them with `error`."""
+        self.given_up_to = max(self.given_up_to, made)
+        self.reason = error
+        self.streams.has_news = True
+
+    cdef int _add(self, Operation call) except -1:
+        call.stream = self
+        call.deadline = INFINITY
+        if not self.calls:
+            self.streams.active[self] = None
+        self.calls.append(call)
+        self.size += call._size()
+        return 0
+
+    cdef long long _oldest(self) except -1:
+        return (<Operation>self.calls[0]).made if self.calls else LLONG_MAX
+
+    cdef int _advance(self) except -1:
+        cdef Operation call
+        while self.calls and (<Operation>self.calls[0])._has_ended():
+            call = self.calls.popleft()
+            self.size -= call._size()
+            self._on_ended(call)
+        if not self.calls:
+            self.streams.active.pop(self, None)
+        return 0
+
+    cdef int _on_ended(self, Operation call) except -1:
+        self.streams.count -= 1
+        self.streams.size -= call._size()
+        return 0
+
+    cdef int _on_failure(self, Operation call, object error) except -1:
+        if self.streams.ignores_lost and isinstance(error, LeaseLost):
+            return 0
+        self.failures._add(call, error)
+        self.streams.failures._add(call, error)
+        if call.kind == IS_PUBLISH:
+            self.streams._fence(<Publish>call, error)
+        return 0

@@ -1,0 +1,56 @@
+"""Decides how large the requests of one client may be. It does no I/O."""
+
+from __future__ import annotations
+
+# nginx refuses more than 1 MiB by default.
+MAX_BODY = 1_000_000
+# A request of this size is never split, because its statements alone can be half as large.
+MIN_BODY = 8_000
+# A large request that has no reply after this many seconds, or after a quarter of the timeout, is slow.
+SLOW_SECONDS = 2.0
+
+
+class RequestSize:
+    """The size that proxies accept and that the link carries in time.
+
+    A batch knows the bytes of its messages, its `size`. Its `body` is larger, by escapes and by rows that several
+    statements take. So the last full request says how much larger.
+
+    Attributes:
+        slow: after how many seconds a large request is given up for smaller ones.
+    """
+
+    def __init__(self, timeout: float) -> None:
+        self.slow: float = min(SLOW_SECONDS, timeout / 4)
+        self._accepted = self._carried = MAX_BODY
+        self._growth = 1.0
+
+    @property
+    def _max_body(self) -> int:
+        return min(self._accepted, self._carried)
+
+    @property
+    def max_size(self) -> int:
+        """The size at which a batch is full."""
+        return max(1, int(0.95 * self._max_body / self._growth))
+
+    def fits(self, size: int, body: int) -> bool:
+        """Return whether a request may be sent. If not, `max_size` is now below `size`."""
+        if body > self._max_body or size > self.max_size / 2:
+            self._growth = body / max(1, size)
+        return body <= self._max_body
+
+    def on_refused(self, size: int, body: int) -> None:
+        """Halve the requests for good, after a proxy has refused one."""
+        self._accepted = max(MIN_BODY // 2, min(self._accepted, body // 2))
+        self.fits(size, body)
+
+    def on_slow(self, size: int, body: int) -> None:
+        """Send much less, after an empty request has overtaken a large one."""
+        self._carried = max(MIN_BODY // 2, min(self._carried, body // 8))
+        self.fits(size, body)
+
+    def on_reply(self, body: int, seconds_left: float) -> None:
+        """Send more again if a full request had this long before it would have been slow."""
+        if body > self._carried / 2 and seconds_left > self.slow / 2:
+            self._carried = min(MAX_BODY, self._carried * 2)

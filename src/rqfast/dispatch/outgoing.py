@@ -1,0 +1,286 @@
+"""Decides how long producers wait for their streams, and which errors they get. docs/design.md has the rules.
+
+It does no I/O and never sleeps. A method that must wait is a generator of `Step`s, which a thread or a task runs.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+import time
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager
+from copy import copy
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, TypeAlias
+
+from .._core import Batch, Batcher, DeferredResult, Failures, Publish, Stream, Streams, calls_made
+from ..errors import Closed, OutcomeUnknown, RqfastError, Unavailable
+from ..options import TransportOptions
+from ..text import count
+
+# The bytes that wait in the background, and those of each `publish_many`.
+MAX_BUFFER = 32 << 20
+
+log: logging.Logger = logging.getLogger("rqfast")
+
+
+class Step(NamedTuple):
+    """Wait until `is_over` returns True, for at most `seconds`."""
+
+    is_over: Callable[[], bool]
+    seconds: float = math.inf
+
+
+Steps: TypeAlias = Generator[Step, None, None]
+
+
+@dataclass(eq=False, slots=True)
+class Wait:
+    """Somebody who waits for the database.
+
+    Attributes:
+        owner: the stream whose timeout counts.
+        gives_up: returns the streams that it gives up when it times out.
+        up_to: it gives up only the calls up to this number. None means all.
+        error: is set when it has timed out.
+    """
+
+    owner: Stream
+    gives_up: Callable[[], Iterable[Stream]] = tuple
+    up_to: int | None = None
+    since: float = field(default_factory=time.monotonic)
+    error: RqfastError | None = None
+
+
+class Outgoing:
+    """The streams of one connection in one process, and those who wait for them.
+
+    Args:
+        timeout: how long a wait may last without progress, in seconds.
+        name: names the queue in the log.
+
+    Attributes:
+        stalled_since: the monotonic time since which requests end without an answer, or infinity.
+    """
+
+    def __init__(self, options: TransportOptions, timeout: float, name: str) -> None:
+        self.streams: Streams = Streams(options.max_in_flight, MAX_BUFFER, options.lost == "warn")
+        self.timeout: float = timeout
+        self.name: str = name
+        self.pid: int = os.getpid()
+        self.stalled_since: float = math.inf
+        self._waits: set[Wait] = set()
+        # It stands for callers that are neither a thread nor a task.
+        self._nobody = self.new_stream()
+        self._has_warned = False
+        self._warning = ""
+
+    def new_stream(self) -> Stream:
+        return Stream(self.streams, self.timeout)
+
+    @contextmanager
+    def waiting(self, wait: Wait) -> Iterator[Wait]:
+        """Let a wait time out while the block runs."""
+        try:
+            self._waits.add(wait)
+            yield wait
+        finally:
+            self._waits.discard(wait)
+
+    # -- what dispatchers report ----------------------------------------------------------------------------
+
+    def update(self) -> None:
+        """Remove the calls that have ended, and wake those who wait. Hold no lock, because it can log."""
+        self.streams.advance()
+        if warning := self._warning:
+            self._warning = ""
+            log.warning("%s", warning)
+
+    def on_progress(self) -> None:
+        self.stalled_since, self._has_warned = math.inf, False
+
+    def on_blocked(self, seconds: float) -> None:
+        """Do not count the time during which this process could not send."""
+        self.stalled_since += seconds
+        for wait in list(self._waits):
+            wait.since += seconds
+
+    def on_outage(self, error: RqfastError) -> None:
+        """End the waits that have timed out. The database has made no progress for `timeout`."""
+        now, waits = time.monotonic(), [*self._waits, *self._waits_for_futures()]
+        for wait in waits:
+            if now - wait.since >= wait.owner.timeout:
+                wait.error = error
+                for stream in wait.gives_up():
+                    stream.give_up(calls_made() if wait.up_to is None else wait.up_to, error)
+        if self.streams.active and not self._has_warned and all(wait.owner.timeout == math.inf for wait in waits):
+            self._has_warned = True
+            waiting = count(sum(map(len, list(self.streams.active))), "call waits", "calls wait")
+            self._warning = f"{self.name} does not answer; {waiting} in this process until it does"
+
+    def _waits_for_futures(self) -> Iterator[Wait]:
+        for stream in self._background():
+            since = min((_user_future(call).waited_since for call in stream.unfinished()), default=math.inf)
+            if since < math.inf:
+                yield Wait(stream, [stream].copy, since=since)
+
+    def keep_waiting(self, batcher: Batcher, batch: Batch, error: RqfastError, unavailable: Unavailable) -> None:
+        """Fail what cannot wait any longer, after the database gave no result for a batch.
+
+        Args:
+            error: the error for the calls of the batch.
+            unavailable: the error for calls that were not sent.
+        """
+        now = time.monotonic()
+        self.stalled_since = min(self.stalled_since, batch.since)
+        if now - self.stalled_since >= self.timeout:
+            self.on_outage(unavailable)
+        batch.reject_impatient(error)
+        # The batch may be repeated for hours. The calls behind it must not wait for that.
+        for call in batcher.expire(now):
+            call.reject_caller(copy(unavailable))
+        if batch.has_callers:
+            batcher.limit_deadlines(now + self.timeout)
+
+    # -- waiting ----------------------------------------------------------------------------------------------
+
+    def _background(self) -> list[Stream]:
+        return [stream for stream in list(self.streams.active) if stream.is_background]
+
+    def _has_ended(self, up_to: int, stream: Stream | None = None) -> bool:
+        """Return whether the calls in the background up to this number have ended, or those of one stream."""
+        return self.streams.oldest > up_to if stream is None else stream.has_ended(up_to)
+
+    def until(self, is_over: Callable[[], bool]) -> Generator[Step, None, RqfastError | None]:
+        """Wait without giving up any call. Return the error if that times out."""
+        with self.waiting(Wait(self._nobody)) as wait:
+            yield Step(lambda: is_over() or wait.error is not None)
+        return None if is_over() else wait.error
+
+    def catch_up(self) -> Steps:
+        """Wait for the calls in the background so far. They continue if that times out."""
+        up_to = calls_made()
+        yield from self.until(lambda: self._has_ended(up_to))
+
+    def finish(self, up_to: int | None = None) -> Steps:
+        """Wait for the calls in the background so far, or up to this number. Give them up if that times out."""
+        last = calls_made() if up_to is None else up_to
+        with self.waiting(Wait(self._nobody, self._background, last)):
+            yield Step(lambda: self._has_ended(last))
+
+    def flush(self, own: Stream) -> Steps:
+        """Wait for the calls in the background so far, and raise the first error that was not reported."""
+        # Read these now, because a task runs the steps later.
+        return self._flush(own, calls_made(), self.streams.failures)
+
+    def _flush(self, own: Stream, up_to: int, failures: Failures) -> Steps:
+        with self.waiting(Wait(own, [own].copy, up_to)) as wait:
+            yield Step(lambda: self._has_ended(up_to, own))
+        if wait.error is None or not own.failures.count:
+            wait.error = None
+            yield from self.finish(up_to)
+        # If this thread or task had to give up its calls, the others keep theirs.
+        is_complete = wait.error is None or not any(
+            call.made <= up_to for stream in self._background() for call in stream.unfinished()[:1]
+        )
+        if (error := self.take_error(own, failures, is_complete)) is not None:
+            raise error
+
+    def begin_closing(self) -> None:
+        """Refuse new calls, and give up all streams after `timeout` without progress."""
+        self.streams.is_closed = True
+        self._waits.add(Wait(self._nobody, self.streams.active.copy))
+
+    @contextmanager
+    def closing(self, send_rows: Callable[[Any], None]) -> Iterator[None]:
+        """Close while the block finishes the streams. Then fail what is left."""
+        try:
+            self.begin_closing()
+            for stream in list(self.streams.active):
+                if not stream.is_background:
+                    send_rows(stream)
+            yield
+        finally:
+            self.abort()
+
+    def abort(self) -> None:
+        """Fail the calls that have no result, because nothing sends them any more."""
+        self.streams.is_closed = True
+        self.streams.abort(
+            Closed("the transport was closed before this call was sent; nothing was applied"),
+            OutcomeUnknown("the transport was closed while this call was in flight; it may have taken effect"),
+        )
+
+    # -- errors -----------------------------------------------------------------------------------------------
+
+    def take_error(self, own: Stream, earlier: Failures | None = None, is_complete: bool = True) -> RqfastError | None:
+        """Return one error for the failures that were not reported, or that `own` has not seen. Lift their fences.
+
+        Args:
+            earlier: the connection's failures when the wait began. Another thread may have reported them meanwhile.
+            is_complete: all calls that the caller has waited for have ended.
+        """
+        self.streams.lift_all()
+        found = [
+            one for one in (_take(own, len(own)), earlier, _take(self.streams, self.streams.count)) if one and one.count
+        ]
+        if not found:
+            return None
+        first, most = found[0].error, max(reversed(found), key=lambda one: one.count)
+        error = copy(first) if isinstance(first, RqfastError) else RqfastError(f"a call failed: {first!r}")
+        if isinstance(error, Unavailable) and (not is_complete or any(one.unknown for one in found)):
+            error = OutcomeUnknown(
+                f"some calls in the background failed, and others may take effect; the first: {first}"
+            )
+        error.__cause__ = first
+        error.add_note(f"{most.count} of {most.started} calls in the background failed; this is the first failure")
+        return error
+
+    def log_unreported(self) -> None:
+        """Log what was not stored, after a close that cannot raise an error."""
+        log_unreported(self.streams, self.name, self.pid)
+
+
+def log_unreported(streams: Streams, name: str, pid: int) -> None:
+    """Log the calls in the background that have failed or are still there. A child process leaves that to `pid`."""
+    if pid != os.getpid():
+        return
+    failures = _take(streams, streams.count)
+    left = [call for stream in list(streams.active) if stream.is_background for call in stream.unfinished()]
+    messages = failures.messages + sum(isinstance(call, Publish) for call in left)
+    acks = failures.count + len(left) - messages
+    if not messages and not acks:
+        return
+    lost = [f"{count(messages, 'message was', 'messages were')} not stored"] if messages else []
+    lost += [f"{count(acks, 'ack was', 'acks were')} not committed"] if acks else []
+    unknown = failures.unknown + sum(call.is_sent for call in left)
+    maybe = f" ({unknown:,} of them may have been)" if unknown else ""
+    cause = failures.error or "the connection was not closed; call close() or use `with`"
+    log.error("%s: %s%s: %s", name, " and ".join(lost), maybe, cause)
+
+
+def with_notes(error: BaseException) -> str:
+    """Return the text of an error from `take_error` for the log. Its note has the count."""
+    return "; ".join([str(error), *getattr(error, "__notes__", ())])
+
+
+def _take(owner: Stream | Streams, unfinished: int) -> Failures:
+    """Return the failures since the last report, and count again."""
+    failures = owner.failures
+    if failures.count:
+        owner.failures = Failures()
+    owner.failures.started = unfinished
+    return failures
+
+
+def _user_future(call: Any) -> Any:
+    return call.future.future if isinstance(call.future, DeferredResult) else call.future
+
+
+def is_waiter(callback: Any) -> bool:
+    """Return whether a callback of a future belongs to somebody who waits, such as a task or `asyncio.gather`."""
+    callback = getattr(callback, "func", callback)
+    modules = getattr(callback, "__module__", None), type(getattr(callback, "__self__", None)).__module__
+    return any(str(module).lstrip("_").partition(".")[0] == "asyncio" for module in modules)

@@ -1,0 +1,56 @@
+-- The positions of imports, which are calls of publish_many(resume=). An import sends its writes like statements of a
+-- user, so their parameters are a plain ?.
+
+-- fragment: IMPORT_SECONDS
+-- A name is kept for 30 days after its last use.
+2592000
+
+-- row: import
+name,
+earlier_digest,  -- '' if no row is stored yet
+stored, digest
+
+-- name: import_read
+-- parameters: now, names
+SELECT stored,digest FROM {imports} WHERE name=:names->>{import.name} AND used_at>{look_at}-{IMPORT_SECONDS}
+
+-- name: import_step
+-- short: step=j
+-- Move the position, in the transaction of the messages. If another import has moved it, NOT NULL fails.
+INSERT OR REPLACE INTO {imports}(name,stored,digest,used_at)
+SELECT
+    step->>{import.name},
+    CASE WHEN (step->>{import.earlier_digest})=ifnull(
+        (SELECT i.digest FROM {imports} i WHERE i.name=step->>{import.name} AND i.used_at>{t}-{IMPORT_SECONDS}),''
+    ) THEN step->>{import.stored} END,
+    step->>{import.digest},
+    {t}
+FROM (SELECT ? AS step)
+
+-- name: import_touch
+-- An import without new rows has used its name too.
+UPDATE {imports} SET used_at={t} WHERE name=?->>{import.name}
+
+-- name: import_prune
+-- Each import adds at most one name, and deletes many old ones.
+DELETE FROM {imports} WHERE name IN (
+    SELECT p.name FROM {imports} p INDEXED BY {i_used} WHERE p.used_at<={t}-{IMPORT_SECONDS}
+    ORDER BY p.used_at,p.name LIMIT 100
+)
+
+-- name: imports_list
+-- parameters: now
+SELECT name,stored,used_at FROM {imports} WHERE used_at>{look_at}-{IMPORT_SECONDS} ORDER BY name
+
+-- operation: forget_import
+import_count, import_forget
+
+-- name: import_count
+-- parameters: lane, names
+UPDATE {lane}
+SET done=(SELECT count(*) FROM {imports} WHERE name=:names->>{import.name} AND used_at>{t}-{IMPORT_SECONDS})
+WHERE lane=:lane
+
+-- name: import_forget
+-- parameters: _, names
+DELETE FROM {imports} WHERE name=:names->>{import.name}
