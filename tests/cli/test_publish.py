@@ -307,7 +307,7 @@ def test_a_slow_pipe_is_published_as_it_comes_and_the_end_is_exact(folder: Path)
         process.send_signal(signal.SIGINT)
         _, err = process.communicate(timeout=SECONDS)
     assert process.returncode == 130
-    assert err == b"rqfast: interrupted; 3 messages were published; continue with --skip 3\n"
+    assert err == b"rqfast: interrupted; 3 messages were published; continue with the input after line 3\n"
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="sends signals")

@@ -38,6 +38,7 @@ SECTIONS = {
         "purge": "delete all messages of a group or a whole queue",
         "dead": "list, show, redrive or drop dead letters",
         "schedules": "list, pause, resume, run or remove schedules",
+        "imports": "list or forget the positions of publish_many(resume=)",
     },
     "Maintain the database": {
         "schema": "show, check or upgrade the tables",

@@ -102,9 +102,10 @@ def publish(
     Within a group, messages with a smaller rank go first. The first message of a group sets the priority of the whole
     group. It orders the groups that wait for a limit, and workers can claim only groups of a minimum priority.
 
-    If the command is interrupted, it prints the --skip option to continue with. With --resume FILE, run the same
-    command again, even after a crash. No line is published twice if you continue within a day, except lines with
-    if_waiting. The input may grow in the meantime. It is refused if lines that were published have changed.
+    If the command is interrupted, it prints how to continue. With --resume FILE, run the same command again, even
+    after a crash. No line is published twice if you continue within a day, except lines with if_waiting. The input may
+    grow in the meantime. It is refused if lines that were published have changed. While the command reads a pipe, it
+    waits through an outage of the database.
     """
     options: dict[str, Any] = {
         "priority": priority,

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 from typing import Any
 
-from ..errors import InvalidMessage, PublishIncomplete, RqfastError
-from ..sql import Statements
+from .._core import RowStream
+from ..errors import InvalidMessage, PublishIncomplete
 from ..text import count
 from ..text import rate as per_second
 from ..transport.sync import Transport
-from ..transport.user_sql import Database
 from .checkpoint import Checkpoint
 from .console import json_line, print_error, print_result, print_text
-from .database import name_of
 from .exit_codes import CommandError, code_of
 from .progress import Bar
 from .reading.messages import MessageFormat
@@ -68,10 +67,17 @@ class RecordPublisher:
         self._format = message_format
         self._checkpoint = checkpoint
         self._max_rate = max_rate
-        self._last_seq_sql = Statements(name_of(transport)).operate["seq_given"]
+        # A pipe cannot be read again, so its lines wait for the database until a signal comes.
+        self._outlasts_outage = reader.source.is_pipe
+        self._stream: RowStream | None = None
         self._published = self._duplicates = 0
         self._started = time.monotonic()
-        self._interrupts = DeferredInterrupts()
+        self._interrupts = DeferredInterrupts(self._stop_waiting)
+
+    def _stop_waiting(self) -> None:
+        if self._outlasts_outage and self._stream is not None:
+            self._stream.timeout = 0.0
+        self._outlasts_outage = False
 
     def run(self, json: bool) -> None:
         interrupted = False
@@ -94,7 +100,9 @@ class RecordPublisher:
             duplicates = f" Found {count(self._duplicates, 'duplicate')}." if self._duplicates else ""
             print_text(f"Published {count(done, 'message')}{speed}.{duplicates}")
         if interrupted:
-            maybe = ", and some of the next ones may be too" if self._interrupts.torn else ""
+            maybe = (
+                ", and some of the next ones may be too" if self._stream is not None and self._stream.unknown else ""
+            )
             print_error(self._with_status("interrupted", maybe))
             raise KeyboardInterrupt
 
@@ -120,7 +128,10 @@ class RecordPublisher:
     def _publish(self, chunks: Iterable[Chunk]) -> None:
         """Publish some chunks while they are read, and save the progress."""
         records: list[Record] = []
-        last, newest = self._checkpoint.lines, self._last_seq()
+        last, feed = self._checkpoint.lines, self._transport._row_feed()
+        stream = self._stream = feed.stream
+        if self._outlasts_outage:
+            stream.timeout = math.inf
 
         def read() -> Iterator[list[Record]]:
             nonlocal last
@@ -130,27 +141,21 @@ class RecordPublisher:
                 yield part
 
         try:
-            self._count(self._transport.publish_many(self._format.messages(chain.from_iterable(read()))), newest)
-        except PublishIncomplete as error:
-            self._count(error.seqs, newest)
-            done = records[: error.index]
-            self._checkpoint.save(done[-1][0] if done else self._checkpoint.lines, done)
+            self._transport._publish_rows(feed, self._format.messages(chain.from_iterable(read())))
+        except BaseException as error:
+            done = records[: feed.stored]
+            self._save(stream, done[-1][0] if done else self._checkpoint.lines, done)
+            if not isinstance(error, PublishIncomplete):
+                raise
             if isinstance(error.__cause__, CorruptInput | InvalidRecord) and len(done) == len(records):
                 raise error.__cause__ from None
             raise self._describe(error, records) from error
-        self._checkpoint.save(last, records)
+        self._save(stream, last, records)
 
-    def _last_seq(self) -> int:
-        try:
-            return int(Database(self._transport).query(self._last_seq_sql)[0][0])
-        except RqfastError as error:
-            raise CommandError(self._with_status(str(error)), code_of(error)) from error
-
-    def _count(self, seqs: Sequence[int], newest: int) -> None:
-        # A duplicate gets the seq of its original, which is older than these records or one of them.
-        stored = len({seq for seq in seqs if seq > newest})
-        self._published += stored
-        self._duplicates += len(seqs) - stored
+    def _save(self, stream: RowStream, last: int, stored: Sequence[Record]) -> None:
+        self._published += len(stored) - stream.duplicates
+        self._duplicates += stream.duplicates
+        self._checkpoint.save(last, stored)
 
     def _describe(self, error: PublishIncomplete, records: Sequence[Record]) -> CommandError:
         cause = error.__cause__
@@ -173,7 +178,11 @@ class RecordPublisher:
         lines = self._checkpoint.lines
         how = f"continue with --skip {lines}" if lines else "start again"
         if self._checkpoint.file is not None:
-            how = "run the same command again to continue"
+            same = " with the same input from its start" if self._reader.source.is_pipe else ""
+            how = f"run the same command again{same} to continue"
+        elif lines and self._reader.source.is_pipe:
+            # The next run may get new lines, which --skip would drop.
+            how = f"continue with the input after {self._reader.unit} {lines}"
         return f"{text}; {done} published{duplicates}{maybe}; {advice}{how}"
 
 

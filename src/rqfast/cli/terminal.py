@@ -9,7 +9,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import FrameType
 from typing import Any, Self
@@ -97,12 +97,16 @@ class DeferredInterrupts:
 
     So the command can tell exactly what is done. A second signal interrupts such a block, too.
 
+    Args:
+        on_deferred: Is called for a signal that has to wait.
+
     Attributes:
         torn: Whether a second signal interrupted a block.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, on_deferred: Callable[[], object] = bool) -> None:
         self.torn = False
+        self._on_deferred = on_deferred
         self._before: dict[int, Any] = {}
         self._is_inside = False
         self._is_pending = False
@@ -134,6 +138,7 @@ class DeferredInterrupts:
     def _handle(self, _number: int, _frame: FrameType | None) -> None:
         if self._is_inside and not self._is_pending:
             self._is_pending = True
+            self._on_deferred()
             return
         self.torn = self.torn or self._is_inside
         raise KeyboardInterrupt

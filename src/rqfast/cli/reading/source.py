@@ -8,6 +8,7 @@ import io
 import os
 import re
 import select
+import stat
 import sys
 import zlib
 from collections.abc import Iterator
@@ -49,6 +50,7 @@ class Source:
     Attributes:
         name: The path of the file, or "-" for stdin.
         size: The size of the file in bytes. None if it is unknown.
+        is_pipe: Whether it cannot be read again.
     """
 
     def __init__(self, file: Path | None, encoding: str | None) -> None:
@@ -58,6 +60,7 @@ class Source:
         self._encoding = encoding
         raw: Any = sys.stdin.buffer if file is None else _open(file)
         self._raw: Any = raw if hasattr(raw, "peek") else io.BufferedReader(raw)
+        self.is_pipe = _is_pipe(raw)
 
     def __enter__(self) -> Self:
         return self
@@ -131,6 +134,14 @@ class Source:
         if self.size is not None or (sys.platform != "win32" and self._raw.seekable()):
             return True
         return sys.platform != "win32" and bool(select.select([self._raw], [], [], PIPE_WAIT)[0])
+
+
+def _is_pipe(raw: Any) -> bool:
+    try:
+        # Windows calls its pipes seekable.
+        return not stat.S_ISREG(os.fstat(raw.fileno()).st_mode)
+    except OSError:
+        return not raw.seekable()
 
 
 def _open(file: Path) -> Any:
