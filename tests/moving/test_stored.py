@@ -10,17 +10,17 @@ from typing import Any
 import pytest
 
 import rqfast
-from rqfast.sql.migrations import SCHEMA_VERSION
+from rqfast.sql.objects import CURRENT, Version
 from tests.cli.command import call
 from tests.cluster import Cluster
-from tests.moving.stored import unpack
-from tests.moving.stored.write import EVENT, HEADERS, HOUR, QUEUES, WRITTEN_AT
+from tests.moving.stored import RELEASED, unpack
+from tests.moving.stored.write import EVENT, HEADERS, HOUR, QUEUES, REVISED, WRITTEN_AT
 
-pytestmark = pytest.mark.parametrize("version", range(1, SCHEMA_VERSION + 1))
+pytestmark = pytest.mark.parametrize("version", RELEASED, ids=str)
 
 
 @pytest.fixture
-def file(version: int, tmp_path: Path) -> str:
+def file(version: Version, tmp_path: Path) -> str:
     return str(unpack(version, tmp_path))
 
 
@@ -95,25 +95,69 @@ def open_and_drain(url: str, name: str | None, version: int) -> None:
         assert len(queue.history("retrying")) == (2 if version >= 3 else 0)
 
 
-def test_a_file_is_opened_and_drained(file: str, version: int) -> None:
-    assert sql(file, "SELECT DISTINCT version FROM rqfast_schema") == [(version,)]
+def open_and_drain_revised(url: str) -> None:
+    now = WRITTEN_AT
+    with rqfast.connect(url, queue=REVISED, create=False, clock=lambda: now) as queue:
+        [dead] = queue.dead_letters()
+        assert dead.traceback is not None and 'raise ValueError("no such customer")' in dead.traceback
+        assert [worker.name for worker in queue.workers()] == ["writer"]
+        assert drain(queue) == {}
+        now += HOUR + 1
+        limited = {"limited/running": [(0, 2)], "limited/asked": [(0, 1)], "limited/other": [(0, 1)]}
+        assert drain(queue) == {"retried": [(0, 2)], **limited}
+        # The schedule runs at 12:00. The queue's time was 08:00 when the time of day went back to 07:00.
+        now = WRITTEN_AT + 5 * HOUR - 1
+        assert drain(queue) == {}
+        now += 2
+        assert drain(queue) == {"scheduled": [(0, 1)]}
+        assert queue.redrive() == 1
+        assert drain(queue) == {"failing": [(0, 1)]}
+
+
+def versions(file: str) -> set[Version]:
+    return {Version(*row[1:]) for row in sql(file, "SELECT * FROM rqfast_schema")}
+
+
+def test_an_upgrade_reaches_the_current_version_and_keeps_the_state_of_revision_1(file: str, version: Version) -> None:
+    reads = [
+        f"SELECT * FROM rqfast_{REVISED}_day_offset",
+        f"SELECT * FROM rqfast_{REVISED}_tracebacks",
+        f"SELECT * FROM rqfast_{REVISED}_selections",
+        f"SELECT seq, retried FROM rqfast_{REVISED}_messages WHERE retried",
+        f"SELECT group_id, asked FROM rqfast_{REVISED}_groups WHERE asked",
+    ]
+    before = {read: sql(file, read) for read in reads if version >= Version(4, 1)}
+    assert all(before.values()) and versions(file) == {version}
+    assert call("schema", "upgrade", "--url", file).ok
+    assert versions(file) == {CURRENT}
+    assert {read: sql(file, read) for read in before} == before
+    assert call("verify", "--url", file).ok
+
+
+def test_a_file_is_opened_and_drained(file: str, version: Version) -> None:
+    assert versions(file) == {version}
     for name in QUEUES:
-        open_and_drain(file, name, version)
+        open_and_drain(file, name, version.number)
+    if version >= Version(4, 1):
+        open_and_drain_revised(file)
     assert sql(file, "SELECT * FROM rqfast_paused") == [("mail",)]
+    assert versions(file) == {CURRENT}
     assert call("verify", "--url", file).ok
 
 
 @pytest.mark.cluster("one node")
-def test_a_server_is_checked_opened_and_drained(file: str, version: int) -> None:
+def test_a_server_is_checked_opened_and_drained(file: str, version: Version) -> None:
     with Cluster(1) as cluster:
         status, body = cluster.nodes[0].request("POST", "/db/load", Path(file).read_bytes())
         assert status == 200, body
         assert call("verify", "--url", cluster.url).ok
-        if version < 4:
+        if version.number < 4:
             assert [queue["messages"] for queue in call("queues", "--url", cluster.url, "--json").ok.json] == [14, 14]
-        assert cluster.query("SELECT DISTINCT version FROM rqfast_schema") == [(version,)]
+        assert cluster.query("SELECT DISTINCT version FROM rqfast_schema") == [(version.number,)]
         for name in QUEUES:
-            open_and_drain(cluster.url, name, version)
+            open_and_drain(cluster.url, name, version.number)
+        if version >= Version(4, 1):
+            open_and_drain_revised(cluster.url)
         assert call("verify", "--url", cluster.url).ok
 
 
@@ -135,7 +179,7 @@ def test_damage_is_repaired_without_an_upgrade(file: str) -> None:
     assert sorted(dump(file)) == sorted(before)
 
 
-def test_counting_messages_leaves_the_version_and_gives_the_same_figures(file: str, version: int) -> None:
+def test_counting_messages_leaves_the_version_and_gives_the_same_figures(file: str, version: Version) -> None:
     def counted() -> list[dict[str, Any]]:
         found = call("queues", "--url", file, "--json").ok.json + call("stats", "--url", file, "--json").ok.json
         return [{key: value is None if key.endswith("_age") else value for key, value in one.items()} for one in found]
@@ -145,6 +189,6 @@ def test_counting_messages_leaves_the_version_and_gives_the_same_figures(file: s
     sql(file, f"UPDATE messages SET lock_expiry=lock_expiry*2, due=iif(due>{WRITTEN_AT + 60},due*2,due)")
     before = counted()
     assert all(before[0][state] for state in ("ready", "running", "retrying", "delayed", "paused", "dead")), before
-    assert sql(file, "SELECT DISTINCT version FROM rqfast_schema") == [(version,)]
+    assert sql(file, "SELECT DISTINCT version FROM rqfast_schema") == [(version.number,)]
     assert call("schema", "upgrade", "--url", file).ok
     assert counted() == before

@@ -1,9 +1,9 @@
 """Write a database with every kind of state that the installed rqfast knows, for `test_stored.py`.
 
-    python tests/moving/stored/write.py tests/moving/stored/version-4.db.gz
+    python tests/moving/stored/write.py tests/moving/stored/version-4.1.db.gz
 
 Add a file for each released version of the tables, and never write one again. The commits that wrote them:
-1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64.
+1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64, 4.1 60f7fc7.
 """
 
 from __future__ import annotations
@@ -17,12 +17,15 @@ from contextlib import closing
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import rqfast
 
 WRITTEN_AT = 1_800_000_000.0
 HOUR = 3600
 QUEUES = (None, "orders")
+# This queue has the state that revision 1 added.
+REVISED = "revised"
 HEADERS: dict[str, Any] = {"city": "Zürich", "count": 3, "urgent": False}
 EVENT = {"text": 'it\'s "quoted" ✓', "numbers": [2**62, -0.25], "nothing": None}
 
@@ -76,9 +79,45 @@ async def pause_a_subscription(path: Path) -> None:
     await serving
 
 
+def fill_revised(path: Path) -> None:
+    """Leave a retried message, a group that a claim asks for, and a cron schedule after a corrected clock."""
+    with rqfast.connect(path, queue=REVISED, clock=lambda: WRITTEN_AT) as queue:
+        queue.publish("retried", 0)
+        queue.nack(queue.claim(), HOUR)
+        queue.limit("limited/", running=1)
+        queue.publish_many([("limited/running", 0), ("limited/other", 0), ("limited/asked", 0)])
+        assert len(queue.claim_many("writer", HOUR, 3)) == 1
+        assert queue.claim(prefix="limited/asked", wait=1) is None
+        queue.schedule("daily", "0 12 * * *", "scheduled", 0)
+    with (
+        mock.patch("time.time", return_value=WRITTEN_AT - HOUR),
+        rqfast.connect(path, queue=REVISED) as queue,
+    ):
+        assert queue.claim(wait=1) is None
+
+
+async def copy_with_a_worker(path: Path, copy: Path) -> None:
+    """Copy the database while a worker runs. Its handler has left a dead letter with a traceback."""
+    worker = rqfast.Worker(str(path), queue=REVISED, name="writer", clock=lambda: WRITTEN_AT)
+
+    @worker.subscriber(group="failing", max_attempts=1, dead_letter=True)
+    def fail(event: Any) -> None:
+        raise ValueError("no such customer")
+
+    serving = asyncio.ensure_future(worker.serve())
+    async with await rqfast.connect_async(path, queue=REVISED, clock=lambda: WRITTEN_AT) as queue:
+        await queue.publish("failing", 0)
+        while not (await queue.dead_letters() and await queue.workers()):  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+    with closing(sqlite3.connect(path)) as db:
+        db.execute("VACUUM INTO ?", [str(copy)])
+    worker.stop()
+    await serving
+
+
 def write(target: Path) -> None:
     with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder, "queue.db")
+        path, copy = Path(folder, "queue.db"), Path(folder, "copy.db")
         with closing(sqlite3.connect(path)) as db:
             # With this table of the legacy client, the default queue gets the triggers for legacy workers.
             db.execute(
@@ -90,9 +129,9 @@ def write(target: Path) -> None:
             with rqfast.connect(path, queue=name, clock=lambda: WRITTEN_AT) as queue:
                 fill(queue)
                 queue.pause()
-        with closing(sqlite3.connect(path)) as db:
-            db.execute("VACUUM")
-        target.write_bytes(gzip.compress(path.read_bytes(), mtime=0))
+        fill_revised(path)
+        asyncio.run(copy_with_a_worker(path, copy))
+        target.write_bytes(gzip.compress(copy.read_bytes(), mtime=0))
 
 
 if __name__ == "__main__":
