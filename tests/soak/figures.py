@@ -12,7 +12,7 @@ from typing import Any
 def figures(report: dict[str, Any]) -> str:
     """Return the tables."""
     coverage, replies, stalls = report["coverage"], report["lost_replies"], report["stalls"]
-    processes = ", ".join(f"{count} {kind}" for kind, count in report["processes"].items())
+    processes = ", ".join(f"{count} {kind.replace('_', ' ')}" for kind, count in report["processes"].items())
     kills = ", ".join(f"{count:,} {kind}s" for kind, count in sorted(report["kills"].items()))
     rows = [
         (

@@ -648,7 +648,7 @@ def test_stats_on_the_way_that_cannot_be_are_found(history: History, messages: i
 
 
 def test_every_rule_has_a_name() -> None:
-    assert len(RULES) == len(set(RULES)) == 14
+    assert len(RULES) == len(set(RULES)) == 18
 
 
 # -- random histories --------------------------------------------------------------------------------------

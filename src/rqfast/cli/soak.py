@@ -118,6 +118,9 @@ def soak(
     fork_every: Annotated[
         float, duration_option(min=0, help="Seconds between two forks of a client, 0 for none.")
     ] = 2.0,
+    bulk_producers: Annotated[
+        int, typer.Option(min=0, max=MAX_PROCESSES, help="Number of processes that use publish_soon and publish_many.")
+    ] = 2,
 ) -> None:
     """Put load on a new queue, kill some of the processes, and check that no message was lost or out of order."""
     location = resolve_database(database or url)
@@ -133,6 +136,7 @@ def soak(
         visibility=visibility,
         kill_every=kill_every,
         fork_every=fork_every,
+        bulk_producers=bulk_producers,
         batch=batch,
         backlog=backlog,
         timeout=timeout,
@@ -181,7 +185,8 @@ def run_plan(plan: Plan, progress: SoakProgress, show: Callable[[Result], int], 
 
 def introduction(plan: Plan) -> str:
     return (
-        f"rqfast soak: {count(plan.publishers, 'publisher')}, {count(plan.workers, 'worker')}, "
+        f"rqfast soak: {count(plan.bulk_producers, 'bulk producer')}, "
+        f"{count(plan.publishers, 'publisher')}, {count(plan.workers, 'worker')}, "
         f"{count(plan.subscribers, 'subscriber')} and {count(plan.groups, 'group')} "
         f"in the new queue {plan.queue} of {redact_url(plan.url)}, seed {plan.seed}"
     )

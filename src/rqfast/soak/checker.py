@@ -15,6 +15,13 @@
     stats     stats() agrees with the messages that were published and acknowledged
     progress  a ready group that workers ask for is served within a number of turns (progress.py)
 
+The bulk producers have four more (bulk_rules.py):
+
+    behind      no message is stored behind a failed one of its group, unless the producer had seen an error
+    flush       after a flush, the earlier futures are done; if it returned, their messages are stored
+    incomplete  `index` and `unknown` of a PublishIncomplete are true
+    resume      an import stores each row once and in order
+
 The checker never guesses. A call with an unknown result may have been applied or not. Two concurrent calls may have
 been applied in either order.
 """
@@ -26,6 +33,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
 
+from .bulk_rules import bulk_violations
 from .journal import DONE, LOST, REFUSED, SECOND, UNKNOWN, Call
 from .order import misnumbered, order_violations, unordered_publishes
 from .plan import LIMITED_PREFIX, MAX_RATE, RUNNING_LIMITS
@@ -34,7 +42,7 @@ from .timelines import NEVER, MessageHistory, ObservedLease, QueueHistory
 
 RULES = (
     "lost", "left", "twice", "again", "two", "early", "fenced", "order", "attempts", "refused", "changed", "limit",
-    "stats", "progress",
+    "stats", "progress", "behind", "flush", "incomplete", "resume",
 )  # fmt: skip
 
 CLOCK_TOLERANCE = SECOND // 5
@@ -95,6 +103,8 @@ def check(
     for one in starved_groups(history, RUNNING_LIMITS if has_limit else (), timeout + LATE_REQUEST):
         text = f"group {one.lease.held.group} was ready for {one.turns:,} turns, allowed are {one.allowed:,}"
         checker.result.add("progress", text, one.first, one.lease.call)
+    for rule, text, calls in bulk_violations(history):
+        checker.result.add(rule, text, *calls)
     return checker.result
 
 
@@ -132,7 +142,9 @@ class _Checker:
     # -- one message ---------------------------------------------------------------------------------------------
 
     def _check_content(self, message: MessageHistory) -> None:
-        refused = {sent.trial: call for call, sent in message.publishes if sent.result == REFUSED}
+        # All calls of an import send the same trial, so another one may have stored it.
+        possible = {sent.trial for _, sent in message.publishes if sent.result != REFUSED}
+        refused = {sent.trial: call for call, sent in message.publishes if sent.trial not in possible}
         for lease in message.leases:
             if not lease.held.intact or lease.held.group != message.group:
                 self._add("changed", f"{message} was delivered changed", message.publishes[0][0], lease.call)

@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import accumulate, count
 from typing import Any, TypeVar
 
@@ -24,6 +25,7 @@ from ..transport.sync import Transport
 from ..worker.context import Context
 from ..worker.outcomes import Ack, Dead, Outcome, Retry, RetryAfter
 from ..worker.worker import Worker as SubscriptionWorker
+from .bulk import run_bulk_producers
 from .faults import SkewedClock
 from .forks import Forks
 from .journal import DONE, LOST, REFUSED, Journal, RunFolder
@@ -57,7 +59,7 @@ class Job:
     """The task of a process.
 
     Attributes:
-        who: its name. The first letter is the kind: p(ublisher), w(orker) or s(ubscriber).
+        who: its name. The first letter is the kind: p(ublisher), b(ulk producer), w(orker) or s(ubscriber).
         groups: the groups of a publisher.
     """
 
@@ -66,13 +68,17 @@ class Job:
     groups: tuple[str, ...] = ()
 
     @property
+    def publishes(self) -> bool:
+        return self.who.startswith(("p", "b"))
+
+    @property
     def stop_signal(self) -> str:
         """The signal that ends the process."""
-        return "drain" if self.who.startswith("p") else "stop"
+        return "drain" if self.publishes else "stop"
 
 
 def run_client(job: Job) -> None:
-    """Run a publisher, a worker or a subscriber. This is the main function of its process."""
+    """Run the client that the job names. This is the main function of its process."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     folder = RunFolder(job.plan.folder)
     if job.plan.wrong_clocks:
@@ -84,6 +90,8 @@ def run_client(job: Job) -> None:
         try:
             if job.who.startswith("s"):
                 asyncio.run(Subscriber(job).run(journal))
+            elif job.who.startswith("b"):
+                run_bulk_producers(job.plan, journal, partial(transport_options, job.plan.url))
             else:
                 _run_blocking(job, journal, folder)
         except Exception as error:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from .faults import Fault
-from .journal import DONE, LOST, REFUSED, SECOND, UNKNOWN, Call
+from .journal import DONE, IMPORT, LOST, REFUSED, SECOND, UNKNOWN, Call
 from .timelines import MessageHistory, ObservedLease, QueueHistory
 
 BINS = 300
@@ -50,6 +50,8 @@ class Coverage:
         longest_take_over: from the end of a lapsed lease to the next lease of the message (seconds).
         longest_pause: the longest time without any successful call (seconds).
         longest_call: the longest call that is not a claim (seconds).
+        bulk_messages: messages of bulk producers, seen in the queue.
+        bulk_errors: calls and futures of bulk producers that raised an error, by name.
     """
 
     messages: int = 0
@@ -69,6 +71,8 @@ class Coverage:
     longest_take_over: float = 0.0
     longest_pause: float = 0.0
     longest_call: float = 0.0
+    bulk_messages: int = field(default=0, kw_only=True)
+    bulk_errors: Counter[str] = field(default_factory=Counter, kw_only=True)
 
 
 def measure_coverage(history: QueueHistory, killed: Collection[str] = ()) -> Coverage:
@@ -80,6 +84,7 @@ def measure_coverage(history: QueueHistory, killed: Collection[str] = ()) -> Cov
     coverage.groups = len({message.group for message in messages if message.was_enqueued})
     for message in messages:
         coverage.confirmed += message.is_confirmed
+        coverage.bulk_messages += message.was_enqueued and bool(message.publishes[0][0].producer)
         coverage.leases += len(message.leases)
         coverage.done += any(one.kind == "ack" and one.result == DONE for one in message.settlements)
         _measure_publishes(message, coverage)
@@ -97,6 +102,9 @@ def _measure_publishes(message: MessageHistory, coverage: Coverage) -> None:
     for call, sent in message.publishes:
         if sent.result == UNKNOWN:
             outcomes = coverage.unknown.setdefault(call.name, UnknownOutcomes())
+            if call.name == IMPORT:  # Its rows do not show which call has stored them.
+                outcomes.undetermined += 1
+                continue
             outcomes.applied += sent.trial in delivered
             outcomes.not_applied += sent.trial not in delivered
 
@@ -137,7 +145,10 @@ def _measure_calls(history: QueueHistory, coverage: Coverage) -> None:
             coverage.unknown.setdefault(call.name, UnknownOutcomes()).undetermined += 1
         if call.name == "redrive":
             coverage.calls["redriven"] += call.count
-        if call.result != DONE or call.ended is None:
+        if call.producer and call.ended is not None and call.result != DONE:
+            coverage.bulk_errors[call.name] += 1
+        # The calls of bulk producers include the pauses of their input.
+        if call.result != DONE or call.ended is None or call.producer:
             continue
         if call.sent or call.settled or call.held:
             coverage.longest_pause = max(coverage.longest_pause, (call.ended - last) / SECOND)
@@ -175,8 +186,9 @@ def measure_stalls(history: QueueHistory, faults: Iterable[Fault]) -> list[Stall
 
 
 def _stall_of(call: Call, since: int) -> int:
-    """Return how long a call took after this time (ns). A claim that waits for messages does not count."""
-    if call.ended is None or call.ended <= since or (call.is_claim and not call.held and not call.settled):
+    """Return how long a call took after this time (ns). A call that waits for messages or input does not count."""
+    waits = call.producer or (call.is_claim and not call.held and not call.settled)
+    if call.ended is None or call.ended <= since or waits:
         return 0
     return call.ended - max(call.begun, since)
 

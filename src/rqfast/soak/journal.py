@@ -28,6 +28,8 @@ SECOND = 1_000_000_000
 
 # The name of the call that has the runs of schedules.
 SCHEDULE = "schedule"
+# The names of calls that only bulk producers make. An import is a `publish_many` with `resume=`.
+PUBLISH_SOON, FLUSH, IMPORT = "publish_soon", "flush", "import"
 
 DONE, LOST, REFUSED, UNKNOWN = "done", "lost", "refused", "unknown"
 """The results of a call. DONE: it was applied. LOST: the lease was lost, so nothing changed. REFUSED: nothing was
@@ -98,8 +100,11 @@ class Call:
         settled: the leases that the call settles. For a claim, those of `ack=`.
         seconds: the visibility of a claim or an extend, or the delay of a nack or a defer.
         limit: how many leases a claim asked for.
-        count: the result of a redrive.
+        count: the result of a redrive, or how many rows a bulk producer's `publish_many` reported as stored.
         prefix: a claim asked only for the groups whose names begin with this.
+        producer: the bulk producer that made the call, or the name of its import. A `publish_soon` ends when the
+            producer reads its future after the next flush.
+        unknown: how many rows after the first `count` may have been stored.
     """
 
     who: str
@@ -116,6 +121,8 @@ class Call:
     count: int = 0
     stats: RecordedStats | None = None
     prefix: str = field(default="", kw_only=True)
+    producer: str = field(default="", kw_only=True)
+    unknown: int = field(default=0, kw_only=True)
 
     @property
     def kind(self) -> str:
@@ -174,13 +181,13 @@ class Journal:
     """Writes a journal. Each line is in the file when `write` returns, so a kill cannot remove it."""
 
     def __init__(self, path: Path) -> None:
-        self._who = path.stem
+        self.who = path.stem
         self._file = path.open("xb", buffering=0)
         self._numbers = count(1)
 
     def begin(self, name: str, **fields: Any) -> Call:
         """Write that a call begins now."""
-        call = Call(self._who, next(self._numbers), name, time.monotonic_ns(), **fields)
+        call = Call(self.who, next(self._numbers), name, time.monotonic_ns(), **fields)
         self.write(call)
         return call
 

@@ -58,10 +58,12 @@ class Plan:
     seed: int = 1
     keep: bool = False
     fork_every: float = field(default=2.0, kw_only=True)
+    bulk_producers: int = field(default=0, kw_only=True)
 
     def check(self) -> None:
         """Raise SoakError if the run is impossible."""
-        for name, least in (("publishers", 0 if self.source else 1), ("workers", 1), ("subscribers", 0)):
+        minimums = {"publishers": 0 if self.source else 1, "workers": 1, "subscribers": 0, "bulk_producers": 0}
+        for name, least in minimums.items():
             if not least <= getattr(self, name) <= MAX_PROCESSES:
                 raise SoakError(f"{name} must be between {least} and {MAX_PROCESSES}, got {getattr(self, name)}")
         if self.groups < self.publishers:

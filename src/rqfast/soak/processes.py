@@ -137,9 +137,9 @@ class ProcessGroup:
             time.sleep(POLL_SECONDS)
 
     def choose(self) -> ProcessSlot:
-        """Choose a random process. One in four is a publisher."""
+        """Choose a random process. One in four is a publisher or a bulk producer."""
         wants_publisher = self._random.random() < 0.25
-        return self._random.choice([slot for slot in self.slots if slot.job.who.startswith("p") == wants_publisher])
+        return self._random.choice([slot for slot in self.slots if slot.job.publishes == wants_publisher])
 
     def kill(self, slot: ProcessSlot) -> Kill:
         """Kill a process and start another one in its place."""
@@ -151,7 +151,7 @@ class ProcessGroup:
 
     def wait_publishers(self, seconds: float) -> None:
         """After the signal "drain", wait for the publishers to end. Kill those that do not."""
-        for slot in _running_after(seconds, [slot for slot in self.slots if slot.job.who.startswith("p")]):
+        for slot in _running_after(seconds, [slot for slot in self.slots if slot.job.publishes]):
             self.kills.append(slot.kill())
             slot.has_ended = True
 

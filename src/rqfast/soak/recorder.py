@@ -15,7 +15,7 @@ from ..errors import LeaseLost, OutcomeUnknown, PublishIncomplete, RqfastError, 
 from ..messages import Message, Stats, StoredMessage
 from ..transport.aio import AsyncTransport
 from ..transport.sync import Transport
-from .journal import DONE, LOST, REFUSED, UNKNOWN, Call, Held, Journal, RecordedStats, Sent, Settled
+from .journal import DONE, IMPORT, LOST, REFUSED, UNKNOWN, Call, Held, Journal, RecordedStats, Sent, Settled
 
 WAIT_SECONDS = 0.1
 # A prefix often has no ready group. A long wait for it would take load off the queue.
@@ -47,7 +47,7 @@ class Recorder:
 
         Without `is_batch`, there must be one message.
         """
-        messages = [_message(item, trial, dedup=dedup) for item in items]
+        messages = [message_of(item, trial, dedup=dedup) for item in items]
 
         def publish() -> Sequence[int]:
             if is_batch:
@@ -56,7 +56,7 @@ class Recorder:
             options: dict[str, Any] = {"delay": one.delay, "headers": one.headers, "dedup_id": one.dedup_id}
             return [self._transport.publish(one.group_id, one.event, **options)]
 
-        call, _ = self._call("publish_many" if is_batch else "publish", publish, sent=_sent(items, trial))
+        call, _ = self._call("publish_many" if is_batch else "publish", publish, sent=sent_of(items, trial))
         return call.result, sum(sent.result == DONE for sent in call.sent)
 
     def claim(self, visibility: float, ack: Lease[Any] | None, prefix: str = "") -> tuple[str, list[Lease[Any]]]:
@@ -113,7 +113,7 @@ class Recorder:
             value = method()
         except (LeaseLost, Unavailable, OutcomeUnknown, PublishIncomplete) as caught:
             error = caught
-        _add_result(call, value, error)
+        add_result(call, value, error)
         self._journal.write(call)
         return call, value
 
@@ -195,7 +195,7 @@ class RecordedTransport:
 
     def _end(self, call: Call, future: asyncio.Future[Any]) -> None:
         error = asyncio.CancelledError() if future.cancelled() else future.exception()
-        _add_result(call, None if error else future.result(), error)
+        add_result(call, None if error else future.result(), error)
         self._journal.write(call)
 
 
@@ -203,7 +203,7 @@ def _claim_options(prefix: str) -> dict[str, Any]:
     return {"wait": PREFIX_WAIT_SECONDS, "prefix": prefix} if prefix else {"wait": WAIT_SECONDS}
 
 
-def _add_result(call: Call, value: Any, error: BaseException | None) -> None:
+def add_result(call: Call, value: Any, error: BaseException | None) -> None:
     """Add to a call what it returned or raised.
 
     Raises:
@@ -230,6 +230,34 @@ def _add_result(call: Call, value: Any, error: BaseException | None) -> None:
     call.settled = [lease._replace(result=result) for lease, result in results.items()]
 
 
+def add_rows_result(call: Call, seqs: Sequence[int] | None, error: Exception | None) -> None:
+    """Add to a bulk producer's `publish_many` what it returned or raised. Remove the rows that an import skipped.
+
+    Raises:
+        PublishIncomplete: Neither the cluster nor another run of the import is the cause.
+    """
+    call.ended = time.monotonic_ns()
+    if isinstance(error, PublishIncomplete):
+        if not isinstance(error.__cause__, Unavailable | OutcomeUnknown):
+            raise error
+        seqs, call.count, call.unknown = error.seqs, error.index, error.unknown
+    elif error is None:
+        call.count = len(call.sent)
+    elif not isinstance(error, Unavailable):
+        call.unknown = len(call.sent)
+    call.result = DONE if error is None else UNKNOWN if call.unknown else REFUSED
+    seqs = seqs or ()
+    skipped = call.count - len(seqs) if call.name == IMPORT else 0
+    stored, others = call.sent[skipped : call.count], call.sent[call.count :]
+    # An import has no gaps, so its unknown rows are the next ones.
+    unknown = call.unknown if call.name == IMPORT or not call.unknown else len(others)
+    call.sent = [
+        *(sent._replace(result=DONE, seq=seq) for sent, seq in zip(stored, seqs, strict=True)),
+        *others[:unknown],
+        *(sent._replace(result=REFUSED) for sent in others[unknown:]),
+    ]
+
+
 def _result(error: BaseException | None) -> str:
     if isinstance(error, PublishIncomplete):
         if not isinstance(error.__cause__, Unavailable | OutcomeUnknown):
@@ -240,7 +268,7 @@ def _result(error: BaseException | None) -> str:
     return DONE if error is None else REFUSED if isinstance(error, Unavailable) else UNKNOWN
 
 
-def _message(item: Item, trial: int, *, dedup: bool) -> Message:
+def message_of(item: Item, trial: int, *, dedup: bool) -> Message:
     headers: dict[str, str | int] = {"id": item.id, "trial": trial, "sum": _checksum(item.id, item.event)}
     return Message(item.group, item.event, delay=item.delay, headers=headers, dedup_id=item.id if dedup else None)
 
@@ -249,7 +277,7 @@ def _checksum(name: str, event: bytes) -> int:
     return zlib.crc32(event, zlib.crc32(name.encode()))
 
 
-def _sent(items: Iterable[Item], trial: int) -> list[Sent]:
+def sent_of(items: Iterable[Item], trial: int) -> list[Sent]:
     return [Sent(item.id, item.group, UNKNOWN, delay=item.delay, trial=trial) for item in items]
 
 

@@ -17,7 +17,7 @@ from .faults import LOST_REPLY
 from .run import Result
 
 PAGE, DATA = "soak.html", "soak.json"
-KINDS = {"p": "publisher", "w": "worker", "s": "subscriber"}
+KINDS = {"p": "publisher", "w": "worker", "s": "subscriber", "b": "bulk producer"}
 
 STYLE = """
 body{font:15px/1.5 system-ui,sans-serif;max-width:1080px;margin:2em auto;padding:0 1.2em;color:#222;background:#fff}
@@ -97,6 +97,9 @@ def summary(result: Result) -> dict[str, str]:
         "longest": f"pause {coverage.longest_pause:.2f} s, call {coverage.longest_call:.2f} s, "
         f"take-over {coverage.longest_take_over:.2f} s after the end of the lease",
     }
+    if result.plan.bulk_producers:
+        errors = ", ".join(f"{count:,} {name}" for name, count in sorted(coverage.bulk_errors.items()))
+        rows["bulk producers"] = f"{coverage.bulk_messages:,} messages; errors: {errors or 'none'}"
     if result.faults:
         rows["faults"] = ", ".join(f"{one.times:,} {one.kind}" for one in _count_faults(result))
     replies = _lost_replies(result)
@@ -132,7 +135,12 @@ def _data(result: Result, missing: Sequence[str]) -> dict[str, Any]:
         "missing": missing,
         "seed": plan.seed,
         "minutes": plan.minutes,
-        "processes": {"publishers": plan.publishers, "workers": plan.workers, "subscribers": plan.subscribers},
+        "processes": {
+            "publishers": plan.publishers,
+            "workers": plan.workers,
+            "subscribers": plan.subscribers,
+            "bulk_producers": plan.bulk_producers,
+        },
         "seconds": result.seconds,
         "coverage": result.coverage,
         "rules": {rule: result.checked.counts.get(rule, 0) for rule in RULES},
@@ -172,7 +180,8 @@ def page(result: Result, missing: Sequence[str]) -> str:
     plan, status = result.plan, verdict(result, missing)
     setup = (
         f"{plan.publishers} publishers, {plan.workers} workers, {plan.subscribers} subscribers, "
-        f"{plan.groups:,} groups, {plan.minutes:g} minutes; rqfast {__version__}, "
+        f"{plan.bulk_producers} bulk producers, {plan.groups:,} groups, {plan.minutes:g} minutes; "
+        f"rqfast {__version__}, "
         f"Python {platform.python_version()}, {platform.system()}; seed {plan.seed}"
     )
     violations = [f"process: {reason}" for reason in result.dead]

@@ -292,4 +292,5 @@ def _jobs(plan: Plan) -> list[Job]:
         *(Job(plan, f"p{n + 1}", tuple(groups[n :: plan.publishers])) for n in range(plan.publishers)),
         *(Job(plan, f"w{n + 1}") for n in range(plan.workers)),
         *(Job(plan, f"s{n + 1}") for n in range(plan.subscribers)),
+        *(Job(plan, f"b{n + 1}") for n in range(plan.bulk_producers)),
     ]
