@@ -9,15 +9,18 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Callable, Iterable, Sequence
+from array import array
+from collections.abc import Iterable, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 from rqfast.cli import main
-from rqfast.errors import LeaseLost, RqfastError, Unavailable
+from rqfast.errors import LeaseLost, OutcomeUnknown, PublishIncomplete, RqfastError, Unavailable
 from rqfast.messages import Message
-from rqfast.soak import clients
+from rqfast.soak import bulk, clients
+from rqfast.soak.bulk import BlockingCalls
 from rqfast.soak.plan import LIMITED_PREFIX
 from rqfast.soak.recorder import Recorder
 
@@ -198,7 +201,92 @@ class Stray(FaultyTransport):
         return self._transport.publish(group_id, event, **options)
 
 
-FAULTY_CLIENTS: dict[str, Callable[[Any], Any]] = {
+def failed_future() -> Future[int]:
+    future: Future[int] = Future()
+    future.set_exception(Unavailable("the message was not sent"))
+    return future
+
+
+class FaultyProducer(FaultyTransport):
+    """The transport of a blocking bulk producer. Subclasses add a fault to `publish_soon`, `_many` or `_resume`."""
+
+    def publish_many(self, messages: Iterable[Message], resume: str | None = None) -> Any:
+        return self._many(list(messages)) if resume is None else self._resume(list(messages), resume)
+
+    def _many(self, messages: list[Message]) -> Any:
+        return self._transport.publish_many(messages)
+
+    def _resume(self, messages: list[Message], name: str) -> Any:
+        return self._transport.publish_many(messages, resume=name)
+
+
+class FlushHidesError(FaultyProducer):
+    """Fails some messages, and lets the next flush return."""
+
+    def publish_soon(self, *arguments: Any, **options: Any) -> Any:
+        return failed_future() if self._is_due() else self._transport.publish_soon(*arguments, **options)
+
+
+class ContinueAfterError(FlushHidesError):
+    """Fails some messages and stores the next ones. Only then does flush raise."""
+
+    def flush(self) -> None:
+        self._transport.flush()
+        raise Unavailable("some messages were not sent")
+
+
+class FutureRefused(FaultyProducer):
+    """Stores each message, but its future reports that nothing was applied."""
+
+    def publish_soon(self, *arguments: Any, **options: Any) -> Any:
+        self._transport.publish(*arguments, **options)
+        return failed_future()
+
+
+class SkipRequest(FaultyProducer):
+    """Fails the first rows and stores the later ones. Its error is true."""
+
+    def _many(self, messages: list[Message]) -> Any:
+        if not self._is_due():
+            return super()._many(messages)
+        later = super()._many(messages[2:])
+        raise PublishIncomplete("a request failed", array("q"), 0, len(later)) from Unavailable("no leader")
+
+
+class TooFewUnknown(FaultyProducer):
+    """Stores all rows, but reports that at most one was stored."""
+
+    def _many(self, messages: list[Message]) -> Any:
+        seqs = super()._many(messages)
+        if self._is_due():
+            raise PublishIncomplete("a reply was lost", array("q"), 0, 1) from OutcomeUnknown("no answer")
+        return seqs
+
+
+class IndexTooHigh(FaultyProducer):
+    """Reports a row as stored that it did not send."""
+
+    def _many(self, messages: list[Message]) -> Any:
+        if self._is_due():
+            raise PublishIncomplete("a request failed", array("q", [UNUSED_SEQ]), 1, 0) from Unavailable("no leader")
+        return super()._many(messages)
+
+
+class ForgetPosition(FaultyProducer):
+    """Begins each import again."""
+
+    def _resume(self, messages: list[Message], name: str) -> Any:
+        return self._transport.publish_many(messages)
+
+
+class SkipRow(FaultyProducer):
+    """Skips the first row of each import, as if it were stored."""
+
+    def _resume(self, messages: list[Message], name: str) -> Any:
+        return super()._resume(messages[1:], name)
+
+
+FAULTY_CLIENTS: dict[str, type[FaultyTransport]] = {
     "drop-publish": DropPublish,
     "publish-twice": PublishTwice,
     "publish-refused": PublishRefused,
@@ -214,12 +302,23 @@ FAULTY_CLIENTS: dict[str, Callable[[Any], Any]] = {
     "remove-limit": RemoveLimit,
     "starve": Starve,
     "stray": Stray,
+    "continue-after-error": ContinueAfterError,
+    "skip-request": SkipRequest,
+    "flush-hides-error": FlushHidesError,
+    "future-refused": FutureRefused,
+    "too-few-unknown": TooFewUnknown,
+    "index-too-high": IndexTooHigh,
+    "forget-position": ForgetPosition,
+    "skip-row": SkipRow,
 }
 
 
 if name := os.environ.get(VARIABLE):
     add_fault = FAULTY_CLIENTS[name]
-    clients.Recorder = lambda who, transport, journal: Recorder(who, add_fault(transport), journal)  # type: ignore
+    if issubclass(add_fault, FaultyProducer):
+        bulk.BlockingCalls = lambda transport: BlockingCalls(add_fault(transport))  # type: ignore
+    else:
+        clients.Recorder = lambda who, transport, journal: Recorder(who, add_fault(transport), journal)  # type: ignore
     if add_fault is AckTwice:
         clients.Worker = LateWorker
 

@@ -20,7 +20,7 @@ from tests.cli.command import call
 from tests.cluster import Cluster
 from tests.devserver import DevServer
 from tests.proxy import Proxy
-from tests.soak.faulty_clients import FAULTY_CLIENTS, VARIABLE
+from tests.soak.faulty_clients import FAULTY_CLIENTS, VARIABLE, FaultyProducer
 
 SECONDS = 100.0
 SHORT = (
@@ -53,6 +53,7 @@ def check_passed(done: subprocess.CompletedProcess[str], folder: Path) -> str:
     assert list((folder / "tmp").iterdir()) == []
     data = json.loads((folder / "report" / "soak.json").read_bytes())
     assert data["short"] == data["missing"] and data["shown"]["done"] == data["coverage"]["done"] > 0
+    assert data["processes"]["bulk_producers"] == 2
     assert [pause["call"] for pause in data["pauses"]] == [stall["name"] for stall in data["stalls"]]
     return (folder / "report" / "soak.html").read_text(encoding="utf-8")
 
@@ -114,6 +115,14 @@ def test_a_lease_of_a_killed_worker_is_taken_over_however_short_the_run(tmp_path
         ("remove-limit", "limit"),
         ("starve", "progress"),
         ("stray", "stats"),
+        ("continue-after-error", "behind"),
+        ("skip-request", "behind"),
+        ("flush-hides-error", "flush"),
+        ("future-refused", "refused"),
+        ("too-few-unknown", "incomplete"),
+        ("index-too-high", "incomplete"),
+        ("forget-position", "resume"),
+        ("skip-row", "resume"),
     ],
 )
 @pytest.mark.normal_run(
@@ -124,6 +133,10 @@ def test_a_lease_of_a_killed_worker_is_taken_over_however_short_the_run(tmp_path
     "jump-queue-order",
     "stray-stats",
     "starve-progress",
+    "continue-after-error-behind",
+    "flush-hides-error-flush",
+    "too-few-unknown-incomplete",
+    "forget-position-resume",
 )
 def test_it_fails_when_the_client_is_broken(tmp_path: Path, broken: str, rules: str) -> None:
     # The limit is for groups whose names begin with g7, so it needs many groups.
@@ -132,7 +145,9 @@ def test_it_fails_when_the_client_is_broken(tmp_path: Path, broken: str, rules: 
     alone = ("--workers", "1", "--subscribers", "0", "--kill-every", "0", "--backlog", "600") * (broken == "starve")
     # The worker that acknowledges late must live until then.
     spared = ("--kill-every", "0") * (broken == "ack-twice")
-    done = soak(tmp_path, "q.db", *groups, *alone, *spared, **{VARIABLE: broken})
+    # With this seed, the first rounds of the bulk producers are long enough for each fault.
+    seed = ("--seed", "1") * issubclass(FAULTY_CLIENTS[broken], FaultyProducer)
+    done = soak(tmp_path, "q.db", *groups, *alone, *spared, *seed, **{VARIABLE: broken})
     assert done.returncode == 1, done.stdout
     assert "Failed after " in done.stdout
     for rule in rules.split():
@@ -185,6 +200,7 @@ def test_the_queue_can_be_kept(tmp_path: Path) -> None:
         ({"groups": 1}, "groups must be at least the number of publishers"),
         ({"workers": 0}, "workers must be between 1 and 64, got 0"),
         ({"publishers": 99}, "publishers must be between 1 and 64, got 99"),
+        ({"bulk_producers": 65}, "bulk_producers must be between 0 and 64, got 65"),
     ],
 )
 def test_an_impossible_plan_is_refused(tmp_path: Path, plan: dict[str, Any], reason: str) -> None:
