@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from rqfast.errors import OutcomeUnknown, PublishIncomplete, Unavailable
+from rqfast.errors import OutcomeUnknown, PublishIncomplete, RqfastError, Unavailable
 from rqfast.soak.journal import DONE, FLUSH, IMPORT, PUBLISH_SOON, REFUSED, UNKNOWN, Call, Sent
 from rqfast.soak.recorder import add_rows_result
 from tests.unit.test_history import History
@@ -116,3 +116,13 @@ def test_an_import_stores_each_row_once(producer: Producer, rows: tuple[int, ...
     producer.rows(IMPORT, range(2), [], 0, 2)
     producer.rows(IMPORT, range(2), [])
     assert producer.stored(*rows) == set(rules.split())
+
+
+def test_only_an_import_may_find_that_its_position_has_moved() -> None:
+    error = PublishIncomplete("", array("q"), 0, 0)
+    error.__cause__ = RqfastError("another import with this name is running")
+    call = Call("b", 1, IMPORT, 0, sent=[Sent("n#0", "g", UNKNOWN)])
+    add_rows_result(call, None, error)
+    assert [call.result, call.sent[0].result] == [REFUSED, REFUSED]
+    with pytest.raises(PublishIncomplete):
+        add_rows_result(Call("b", 2, "publish_many", 0), None, error)

@@ -238,7 +238,9 @@ def add_rows_result(call: Call, seqs: Sequence[int] | None, error: Exception | N
     """
     call.ended = time.monotonic_ns()
     if isinstance(error, PublishIncomplete):
-        if not isinstance(error.__cause__, Unavailable | OutcomeUnknown):
+        # A late request of an earlier call moves the position, as another import with the same name would.
+        has_moved = call.name == IMPORT and type(error.__cause__) is RqfastError
+        if not has_moved and not isinstance(error.__cause__, Unavailable | OutcomeUnknown):
             raise error
         seqs, call.count, call.unknown = error.seqs, error.index, error.unknown
     elif error is None:
