@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from rqfast.errors import OutcomeUnknown, PublishIncomplete, RqfastError, Unavailable
-from rqfast.soak.journal import DONE, FLUSH, IMPORT, PUBLISH_SOON, REFUSED, UNKNOWN, Call, Sent
+from rqfast.soak.journal import DONE, FLUSH, IMPORT, PUBLISH_SOON, REFUSED, UNKNOWN, Call, RecordedStats, Sent
 from rqfast.soak.recorder import add_rows_result
 from tests.unit.test_history import History
 
@@ -126,3 +126,9 @@ def test_only_an_import_may_find_that_its_position_has_moved() -> None:
     assert [call.result, call.sent[0].result] == [REFUSED, REFUSED]
     with pytest.raises(PublishIncomplete):
         add_rows_result(Call("b", 2, "publish_many", 0), None, error)
+
+
+def test_rows_that_were_never_stored_do_not_excuse_wrong_stats(producer: Producer) -> None:
+    producer.rows(IMPORT, range(3), [], 0, 3)
+    producer.call("stats", "driver", stats=RecordedStats(2, 0))
+    assert producer.stored(0) == {"stats"}

@@ -285,7 +285,12 @@ class _Checker:
         known = [(call, call.stats) for call in self._history.calls_of("stats") if call.stats is not None]
         if not known:
             return
-        bounds = _CountBounds(self._history.messages.values())
+        # A killed bulk producer leaves many rows that it never sent. They would widen the bounds until the end.
+        bounds = _CountBounds(
+            message
+            for message in self._history.messages.values()
+            if not message.publishes[0][0].producer or message.was_enqueued or message.id in self._left
+        )
         for call, stats in known:
             low, high = bounds.at(call.begun, call.ended or NEVER)
             if not low <= stats.messages + stats.dead <= high:
