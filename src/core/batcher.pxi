@@ -9,46 +9,6 @@ cdef enum:
 
 
 @cython.final
-cdef class OperationQueue:
-    """A queue of operations. Reading it from the front may leave some of them in place."""
-
-    cdef list items
-    cdef Py_ssize_t head
-
-    def __cinit__(self):
-        self.items = []
-
-    cdef int append(self, object call) except -1:
-        self.items.append(call)
-        return 0
-
-    cdef Py_ssize_t size(self):
-        return len(self.items) - self.head
-
-    cdef int cut(self, Py_ssize_t upto, list kept) except -1:
-        if kept:
-            self.items = kept + self.items[upto:]
-            self.head = 0
-        elif upto >= len(self.items):
-            self.items = []
-            self.head = 0
-        elif upto > 4096:
-            self.items = self.items[upto:]
-            self.head = 0
-        else:
-            for i in range(self.head, upto):
-                self.items[i] = None
-            self.head = upto
-        return 0
-
-    cdef list take_all(self):
-        found = [call for call in self.items[self.head:] if call is not None]
-        self.items = []
-        self.head = 0
-        return found
-
-
-@cython.final
 cdef class Batcher:
     """A buffer of operations that wait for a free lane.
 
@@ -469,11 +429,9 @@ cdef class Batcher:
                 kept.append(call)
         for one in batch.transactions:
             (too_large if one.stream is not None and one.size > self.max_size and len(one) > 1 else kept).append(one)
-        queue.items = sorted(kept, key=_sequence_of) + queue.items[queue.head:]
-        queue.head = 0
+        queue.cut(queue.head, sorted(kept, key=_sequence_of))
         claims = [claim for claim_set in batch.claim_sets for claim in claim_set.claims if claim.ack is None]
-        self.claims.items = claims + self.claims.items[self.claims.head:]
-        self.claims.head = 0
+        self.claims.cut(self.claims.head, claims)
         self.dedup_ids -= batch.dedup_ids
         self.in_flight[batch.lane] = None
         batch.acks, batch.others, batch.publishes, batch.transactions, batch.claim_sets = [], [], [], [], []
@@ -627,8 +585,8 @@ cdef class Batcher:
 
     cdef int _leave_lane(self, Operation call) except -1:
         cdef GroupLane group_lane = call.group_lane
-        if not PyObject_GC_IsTracked(call):
-            PyObject_GC_Track(call)
+        if call.stream is None:
+            call._track()
         group_lane.count -= 1
         if group_lane.count == 0:
             del self.group_lanes[group_lane.group]
@@ -703,7 +661,7 @@ cdef class Batcher:
         cdef OperationQueue queue
         cdef list found = []
         for queue in (self.shared, self.claims, *self.queues):
-            found += queue.items[queue.head:]
+            found += queue.to_list()
         return found + self.blocked
 
     cdef list _remove(self, set calls):
@@ -714,7 +672,7 @@ cdef class Batcher:
             return found
         for queue in (self.shared, self.claims, *self.queues):
             kept = []
-            for call in queue.items[queue.head:]:
+            for call in queue.to_list():
                 if call in calls:
                     found.append(call)
                     self._unbind(call, queue is self.shared)

@@ -64,10 +64,10 @@ cdef class ResultSlot:
 cdef class DeferredResult(ResultSlot):
     """A result for a future that another thread completes. It is added to `outbox` once it is set.
 
-    `wake` (optional) is called if the outbox was empty. That thread sets `is_delivered`.
+    `wake` (optional) is called if the outbox was empty. That thread sets `is_delivered`, and clears `future`.
     """
 
-    cdef readonly object future
+    cdef public object future
     cdef Operation call
     cdef object outbox
     cdef object wake
@@ -94,7 +94,7 @@ cdef class DeferredResult(ResultSlot):
         if self._done or self.call.is_sent:
             return False
         self._done = self.is_delivered = True
-        self.call = None
+        self.call = self.future = None
         return True
 
     cdef int _put(self) except -1:
@@ -168,7 +168,7 @@ cdef class GroupLane:
 
 
 # An operation is in a cycle once its error was raised, because the traceback refers to the caller's frame. So it must
-# not be `no_gc`. The batcher hides it from the garbage collector only while it waits there.
+# not be `no_gc`. It is hidden from the garbage collector only while it waits, and after it has succeeded in a stream.
 cdef class Operation:
     """What one caller asked for, with its future and its deadline.
 
@@ -236,6 +236,10 @@ cdef class Operation:
             return self.is_resolved or self.many.future.done()
         return self.is_resolved if self.future is None else self.future.done()
 
+    cdef inline void _track(self):
+        if not PyObject_GC_IsTracked(self):
+            PyObject_GC_Track(self)
+
     cdef bint _has_caller(self) except -1:
         return (self.future is not None or self.many is not None or self.stream is not None) and not self._is_abandoned()
 
@@ -279,6 +283,7 @@ cdef class Operation:
             self.is_resolved = self.future is None
             # The fence must be there before another thread can see the error.
             if self.stream is not None:
+                self._track()
                 self.stream._on_failure(self, error)
             if self.future is not None:
                 self.future.set_exception(error)

@@ -62,8 +62,8 @@ cdef class RowStream(Stream):
     @property
     def has_room(self):
         """True if another chunk fits."""
-        return not self.calls or (len(self.calls) + self.max_rows <= self.streams.max_count
-                                  and self.size + self.max_size <= self.streams.max_size)
+        return not self.calls.size() or (
+            self.calls.size() + self.max_rows <= self.streams.max_count and self.size + self.max_size <= self.streams.max_size)
 
     @property
     def is_stopped(self):
@@ -97,7 +97,7 @@ cdef class RowStream(Stream):
         cdef Operation call
         cdef Fence fence
         self.cancel()
-        for call in list(self.calls):
+        for call in self.calls.to_list():
             if not call._is_abandoned():
                 call._fail(OutcomeUnknown("publish_many ended while this message was in flight"))
         self._advance()
@@ -175,7 +175,7 @@ cdef class RowStream(Stream):
         cdef Operation call
         self.has_dropped_rest = True
         self.give_up(LLONG_MAX, error)
-        for call in list(self.calls):
+        for call in self.calls.to_list():
             if not call.is_sent and not call._is_abandoned():
                 call._fail(error)
         return 0

@@ -128,7 +128,7 @@ cdef class Streams:
         cdef Stream stream
         cdef Operation call
         for stream in list(self.active):
-            for call in list(stream.calls):
+            for call in stream.calls.to_list():
                 if not call._is_abandoned():
                     call._fail(_copy(in_flight if call.is_sent else not_sent))
 
@@ -193,7 +193,7 @@ cdef class Stream:
     """
 
     cdef Streams streams
-    cdef object calls
+    cdef OperationQueue calls
     cdef Py_ssize_t size
     cdef readonly bint is_background
     cdef public double timeout
@@ -203,13 +203,13 @@ cdef class Stream:
 
     def __init__(self, Streams streams not None, double timeout):
         self.streams = streams
-        self.calls = deque()
+        self.calls = OperationQueue()
         self.is_background = True
         self.timeout = timeout
         self.failures = Failures()
 
     def __len__(self):
-        return len(self.calls)
+        return self.calls.size()
 
     def check(self, Operation call not None):
         """Raise the error that keeps a new call out. That reports the failure of its group."""
@@ -238,7 +238,7 @@ cdef class Stream:
     def unfinished(self):
         """Return its calls that have no result."""
         cdef Operation call
-        return [call for call in list(self.calls) if not call._is_abandoned()]
+        return [call for call in self.calls.to_list() if not call._is_abandoned()]
 
     def has_ended(self, long long made):
         """Return True if all its calls up to this number have ended."""
@@ -251,24 +251,25 @@ cdef class Stream:
         self.streams.has_news = True
 
     cdef int _add(self, Operation call) except -1:
+        PyObject_GC_UnTrack(call)
         call.stream = self
         call.deadline = INFINITY
-        if not self.calls:
+        if not self.calls.size():
             self.streams.active[self] = None
         self.calls.append(call)
         self.size += call._size()
         return 0
 
     cdef long long _oldest(self) except -1:
-        return (<Operation>self.calls[0]).made if self.calls else LLONG_MAX
+        return self.calls.first().made if self.calls.size() else LLONG_MAX
 
     cdef int _advance(self) except -1:
         cdef Operation call
-        while self.calls and (<Operation>self.calls[0])._has_ended():
-            call = self.calls.popleft()
+        while self.calls.size() and self.calls.first()._has_ended():
+            call = self.calls.pop_first()
             self.size -= call._size()
             self._on_ended(call)
-        if not self.calls:
+        if not self.calls.size():
             self.streams.active.pop(self, None)
         return 0
 

@@ -49,6 +49,7 @@ from .claim_ahead import ClaimAhead
 from .combined_results import OnLost, accurate_error, first_failure
 from .outgoing import Outgoing, log_unreported
 from .poll_policy import PollPolicy
+from .publish_many import LINGER
 from .publish_soon_async import TaskOutgoing
 from .timers import Timers
 from .waiting_claims import WaitingClaims
@@ -173,14 +174,14 @@ class Dispatcher:
         """See `Sender`."""
         stream.hand_over(self.submitter.start_rows)
 
-    def send_rows_later(self, stream: RowStream, seconds: float) -> None:
+    def send_rows_later(self, stream: RowStream) -> None:
         """See `Sender`."""
 
         def send() -> None:
             self._has_sent_later = True
             self.send_rows(stream)
 
-        asyncio.get_running_loop().call_later(seconds, send)
+        asyncio.get_running_loop().call_later(LINGER, send)
 
     def needs_pause(self) -> bool:
         """A source that lets the loop run its timers also lets it send."""
@@ -371,7 +372,8 @@ class Dispatcher:
             return self._fill_lanes(idle) if self._batcher.waiting() or not (self._stopped or self.closed) else None
         finally:
             if self._streams.active:
-                self.outgoing.update()
+                # Send first. A producer that wakes up keeps the processor for its next rows.
+                asyncio.get_running_loop().call_soon(self.outgoing.update)
 
     def _fill_lanes(self, idle: asyncio.Task[None] | None) -> Batch | None:
         if self._expiry_timer is None and self._loop is not None:
@@ -405,7 +407,7 @@ class Dispatcher:
         while batch is not None:
             await self._run_batch(batch.lane, batch)
             batch = None  # Claims that nobody takes return their messages when they are freed.
-            if self._serves_threads and not self._batcher.waiting():
+            if self._serves_threads and not self._batcher.waiting() and not self._streams.active:
                 return
             # The callers that just got their results run first, so their next calls join those that wait.
             self.submitter.hold_wake()
@@ -490,8 +492,6 @@ class Dispatcher:
         del self._in_flight[batch.lane]
         if self.outgoing.stalled_since < math.inf and not self._batcher.waiting():
             self.outgoing.on_progress()
-        if self._streams.active:
-            self.outgoing.update()
 
     async def _maintain(self) -> None:
         try:

@@ -8,6 +8,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from copy import copy
+from functools import partial
 from typing import Any, TypeVar
 
 from .._core import (
@@ -31,6 +32,7 @@ from .async_dispatcher import DRAIN_TIMEOUT, Dispatcher
 from .combined_results import OnLost
 from .loop_thread import STOP_TIMEOUT, LoopThread, new_slot
 from .outgoing import Steps
+from .publish_many import LINGER
 from .publish_soon import PublishFuture, ThreadOutgoing
 
 R = TypeVar("R")
@@ -77,13 +79,17 @@ class BlockingLoopDispatcher:
         except OSError as error:
             raise Unavailable(f"no event loop could be opened ({error}); nothing was sent, try again") from error
         try:
-            self._thread.run(self._dispatcher.opened())
+            self._thread.call(self._open)
         except BaseException:
             self._close_on_loop()
             raise
         # Set these last. Until then, other threads of a child wait, and after an error its next call tries again.
         self._backend = backend
         self._pid = os.getpid()
+
+    async def _open(self) -> None:
+        self._dispatcher.check_loop()
+        await self._dispatcher.opened()
 
     def _reconnect(self) -> None:
         if self._pid != os.getpid():
@@ -194,9 +200,9 @@ class BlockingLoopDispatcher:
         with contextlib.suppress(Closed):  # Closing fails the rows.
             self._notify_loop()
 
-    def send_rows_later(self, stream: RowStream, seconds: float) -> None:
+    def send_rows_later(self, stream: RowStream) -> None:
         """See `Sender`."""
-        self._thread.call_soon(self._thread.loop.call_later, seconds, self.send_rows, stream)
+        self._thread.call_soon(self._thread.loop.call_later, LINGER, self.send_rows, stream)
 
     def needs_pause(self) -> bool:
         return False
@@ -211,7 +217,7 @@ class BlockingLoopDispatcher:
 
     def query(self, query: Query[R]) -> R:
         self.check_thread()
-        result: R = self._thread.run(self._dispatcher.query(query))
+        result: R = self._thread.call(partial(self._dispatcher.query, query))
         return result
 
     def claim(self, call: Claim, acks: list[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
@@ -253,7 +259,7 @@ class BlockingLoopDispatcher:
         ahead = self._dispatcher.claim_ahead
         lease = ahead.take(call)
         if lease is None:
-            self._thread.run(ahead.fill(call))
+            self._thread.call(partial(ahead.fill, call))
             lease = ahead.take(call)
         return lease
 
@@ -294,7 +300,7 @@ class BlockingLoopDispatcher:
         dispatcher.drain_until = time.monotonic() + DRAIN_TIMEOUT
         try:
             # The loop moves this time while it finishes streams. If it does not, something blocks it.
-            self._thread.run(dispatcher.close(), lambda: time.monotonic() > dispatcher.drain_until + STOP_TIMEOUT)
+            self._thread.call(dispatcher.close, lambda: time.monotonic() > dispatcher.drain_until + STOP_TIMEOUT)
         finally:
             self._thread.stop()
             self._reject_inbound(Closed("this transport was closed before this call was sent"))

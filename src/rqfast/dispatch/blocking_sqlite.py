@@ -43,6 +43,7 @@ from .delivery_thread import DeliveryThread
 from .outgoing import Step, Steps
 from .poll_policy import PollPolicy
 from .prefixes import PrefixIndexes
+from .publish_many import LINGER
 from .publish_soon import PublishFuture, ThreadOutgoing
 from .timers import DueTimers
 
@@ -92,6 +93,8 @@ class BlockingSqliteDispatcher:
         self._arrived: deque[Operation | list[Publish]] = deque()
         self._write_lock = NonReentrantLock()
         self._runner = DeliveryThread(self._run_waiting)
+        # A `publish_many` runs the batches itself. Two threads would only take turns at Python's lock, which is slower.
+        self._caller_runs_until = 0.0
         self._sleepers = Sleepers()
         self._claim_ahead = BlockingClaimAhead(self, self._options.claim_ahead, self._runner.want)
 
@@ -122,10 +125,10 @@ class BlockingSqliteDispatcher:
         """See `Sender`. The rows are sent as soon as a thread waits for any call."""
         stream.hand_over(self._arrived.append)
 
-    def send_rows_later(self, stream: RowStream, seconds: float) -> None:
+    def send_rows_later(self, stream: RowStream) -> None:
         """See `Sender`."""
         with suppress(RuntimeError):  # Python starts no threads at the end of a program.
-            self._runner.call_later(seconds, partial(self.send_rows, stream))
+            self._runner.call_later(LINGER, partial(self.send_rows, stream))
 
     def needs_pause(self) -> bool:
         """A transaction needs Python's lock many times, and gets it only every 5 ms from a busy thread."""
@@ -136,12 +139,6 @@ class BlockingSqliteDispatcher:
         self.outgoing.run(steps, self._run_until)
 
     def _run_until(self, step: Step) -> None:
-        if step.seconds < math.inf:
-            # A locked file would block this thread for longer.
-            with suppress(RuntimeError):
-                self._runner.want()
-            self.outgoing.sleep(step)
-            return
         outgoing = self.outgoing
 
         def run_unless_over() -> None:
@@ -149,9 +146,20 @@ class BlockingSqliteDispatcher:
             if not step.is_over():
                 self._run_batch()
 
+        if step.seconds < math.inf:
+            # A locked file would block this thread for longer.
+            self._caller_runs_until = 0.0
+            with suppress(RuntimeError):
+                self._runner.want()
+            outgoing.sleep(step)
+            return
         while not step.is_over():
             outgoing.check_process()
-            self._write_lock.run(run_unless_over)
+            try:
+                self._caller_runs_until = math.inf
+                self._write_lock.run(run_unless_over)
+            finally:
+                self._caller_runs_until = time.monotonic() + LINGER if self._is_waited_for() else 0.0
             self._after_own_batch()
             self._pause_if_stalled()
 
@@ -170,6 +178,9 @@ class BlockingSqliteDispatcher:
     def _run_waiting(self) -> None:
         self.outgoing.deliver()
         while self._is_waited_for():
+            if time.monotonic() < self._caller_runs_until and not self.outgoing.streams.is_closed:
+                self._runner.call_later(LINGER)
+                return
             try:
                 self._write_lock.run(self._run_batch)
             except Exception as error:

@@ -31,7 +31,7 @@ class DeliveryThread:
         self._wanted: SimpleQueue[None] = SimpleQueue()
         self._stopping = False
         self._at_end: Callable[[], None] | None = None
-        self._later: deque[tuple[float, Callable[[], None]]] = deque()
+        self._later: deque[tuple[float, Callable[[], object]]] = deque()
 
     def check_thread(self) -> None:
         """Raise RqfastError in the delivery thread, which would wait for itself."""
@@ -45,10 +45,11 @@ class DeliveryThread:
         if self._is_asleep() and not self._starting.is_mine:
             self._starting.run(self._start)
 
-    def call_later(self, seconds: float, callback: Callable[[], None]) -> None:
+    def call_later(self, seconds: float, callback: Callable[[], object] = bool) -> None:
         """Run `callback` and then the waiting calls in the thread. `seconds` must be the same each time."""
         self._later.append((time.monotonic() + seconds, callback))
-        self.want()
+        if threading.current_thread() is not self._thread:
+            self.want()
 
     def _is_asleep(self) -> bool:
         return self._thread is None or not self._thread.is_alive()

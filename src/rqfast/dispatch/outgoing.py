@@ -15,7 +15,7 @@ from copy import copy
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeAlias
 
-from .._core import Batch, Batcher, DeferredResult, Failures, Publish, Stream, Streams, calls_made
+from .._core import Batch, Batcher, DeferredResult, Failures, Operation, Publish, Stream, Streams, calls_made
 from ..errors import Closed, OutcomeUnknown, RqfastError, Unavailable
 from ..options import TransportOptions
 from ..text import count
@@ -122,7 +122,7 @@ class Outgoing:
 
     def _waits_for_futures(self) -> Iterator[Wait]:
         for stream in self._background():
-            since = min((_user_future(call).waited_since for call in stream.unfinished()), default=math.inf)
+            since = min(map(_waited_since, stream.unfinished()), default=math.inf)
             if since < math.inf:
                 yield Wait(stream, [stream].copy, since=since)
 
@@ -240,15 +240,16 @@ class Outgoing:
 
     def log_unreported(self) -> None:
         """Log what was not stored, after a close that cannot raise an error."""
-        log_unreported(self.streams, self.name, self.pid)
+        log_unreported(self.streams, self.name, self.pid, were_closed=True)
 
 
-def log_unreported(streams: Streams, name: str, pid: int) -> None:
-    """Log the calls in the background that have failed or are still there. A child process leaves that to `pid`."""
+def log_unreported(streams: Streams, name: str, pid: int, *, were_closed: bool = False) -> None:
+    """Log the calls in the background that have failed or were left behind. A child process leaves that to `pid`."""
     if pid != os.getpid():
         return
     failures = _take(streams, streams.count)
-    left = [call for stream in list(streams.active) if stream.is_background for call in stream.unfinished()]
+    active = [] if were_closed else list(streams.active)
+    left = [call for stream in active if stream.is_background for call in stream.unfinished()]
     messages = failures.messages + sum(isinstance(call, Publish) for call in left)
     acks = failures.count + len(left) - messages
     if not messages and not acks:
@@ -275,8 +276,10 @@ def _take(owner: Stream | Streams, unfinished: int) -> Failures:
     return failures
 
 
-def _user_future(call: Any) -> Any:
-    return call.future.future if isinstance(call.future, DeferredResult) else call.future
+def _waited_since(call: Operation) -> float:
+    future = call.future.future if isinstance(call.future, DeferredResult) else call.future
+    # Another thread may have just cancelled it.
+    return math.inf if future is None else float(future.waited_since)
 
 
 def is_waiter(callback: Any) -> bool:

@@ -8,6 +8,7 @@ from array import array
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Protocol
 
 from .._core import Bookmark, RowStream, Transaction
@@ -33,8 +34,8 @@ class Sender(Protocol):
     def send_rows(self, stream: RowStream) -> None:
         """Hand the new rows of a stream over to the batcher."""
 
-    def send_rows_later(self, stream: RowStream, seconds: float) -> None:
-        """Do that after this time, even if the caller is waiting for its source."""
+    def send_rows_later(self, stream: RowStream) -> None:
+        """Do that after `LINGER`, even if the caller is waiting for its source."""
 
     def needs_pause(self) -> bool:
         """Return whether a busy source would keep the rows that were handed over from being sent."""
@@ -86,8 +87,8 @@ class RowFeed:
     def begin(self, rows: Iterable[Any] | AsyncIterable[Any]) -> None:
         """Prepare for this source. Any source but a list may be slow."""
         if type(rows) not in (list, tuple):
-            stream, send_later = self.stream, self._sender.send_rows_later
-            stream.clock, stream.on_unsent = time.monotonic, lambda: send_later(stream, LINGER)
+            stream = self.stream
+            stream.clock, stream.on_unsent = time.monotonic, partial(self._sender.send_rows_later, stream)
         self._restart_clock()
 
     def _restart_clock(self) -> None:

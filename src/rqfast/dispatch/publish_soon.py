@@ -124,7 +124,7 @@ class ThreadOutgoing(Outgoing):
                     if relay.error is None and future.is_unobserved:
                         future._result = relay.value
                         future._state = _FINISHED
-                        relay.is_delivered = True
+                        relay.is_delivered, relay.future = True, None
                     else:
                         others.append(relay)
             self.update()
@@ -142,7 +142,7 @@ class ThreadOutgoing(Outgoing):
 
     def on_delivered(self, future: Any) -> None:
         """Free the slot of a call before the user's callbacks run."""
-        future.relay.is_delivered = True
+        future.relay.is_delivered, future.relay.future = True, None
         future.stream.advance()
         self._sleepers.wake()
 
@@ -175,6 +175,8 @@ class PublishFuture(futures.Future[Any]):
     result do not use it.
     """
 
+    # The lazy attributes are missing. Hold `_lazy_lock` to read this.
+    is_unobserved = True
     _state = _PENDING
     _result = None
     _exception: BaseException | None = None
@@ -188,8 +190,12 @@ class PublishFuture(futures.Future[Any]):
         if name not in ("_condition", "_waiters", "_done_callbacks"):
             raise AttributeError(f"{type(self).__name__} has no {name}")
         mine = self.__dict__
-        lazy = {"_waiters": Waiters(), "_done_callbacks": [self._outgoing.on_delivered]}
-        lazy["_condition"] = threading.Condition()  # type: ignore[assignment]
+        lazy = {
+            "_condition": threading.Condition(),
+            "_waiters": Waiters(),
+            "_done_callbacks": [self._outgoing.on_delivered],
+            "is_unobserved": False,
+        }
         try:
             with _lazy_lock:
                 # Make no call between check and update. A signal handler could run there and do the same.
@@ -201,14 +207,9 @@ class PublishFuture(futures.Future[Any]):
         return mine[name]
 
     @property
-    def is_unobserved(self) -> bool:
-        """Whether the lazy attributes are missing. Hold `_lazy_lock`."""
-        return "_condition" not in self.__dict__
-
-    @property
     def waited_since(self) -> float:
         """The monotonic time since which somebody waits for it, or infinity."""
-        waiters = self.__dict__.get("_waiters")
+        waiters: Any = None if self.is_unobserved else self._waiters
         return waiters.since if waiters else math.inf
 
     def done(self) -> bool:
