@@ -1,0 +1,208 @@
+"""`publish_many(resume=)` stores each row once and in order, however often it is called."""
+
+import contextlib
+import itertools
+import threading
+
+import pytest
+
+import rqfast
+from rqfast import InvalidMessage, Message, PublishIncomplete
+from tests.cli.command import call
+from tests.cluster import wait_until
+from tests.contract.views import Clock
+from tests.proxy import contains
+
+DAY = 86400
+
+
+def rows(count, start=0):
+    return ((f"g{n % 3}", n) for n in range(start, count))
+
+
+def check_stored(site, count):
+    assert [site.events(f"g{n}") for n in range(3)] == [list(range(n, count, 3)) for n in range(3)]
+
+
+def test_the_same_call_adds_only_new_rows(site, connect):
+    first, progress = connect(timeout=30, max_batch=7).publish_many(rows(50), resume="a"), []
+    queue = connect(timeout=30, max_batch=10, max_in_flight=10)
+    assert len(queue.publish_many(rows(50), resume="a", progress=progress.append)) == 0
+    assert progress == [50]
+    second = queue.publish_many(list(rows(80)), resume="a", progress=progress.append)
+    assert progress == [50, 50, 60, 70, 80]
+    assert [*first, *second] == list(range(1, 81))
+    check_stored(site, 80)
+
+
+@pytest.mark.parametrize("options", [{}, {"atomic": True}])
+def test_progress_without_resume(connect, options):
+    progress = []
+    connect(timeout=30).publish_many(rows(20), progress=progress.append, **options)
+    assert progress[-1] == 20 and progress == sorted(set(progress))
+
+
+def test_an_error_of_progress_stops_it(site, connect):
+    queue = connect(timeout=30, max_batch=10, max_in_flight=10)
+    with pytest.raises(PublishIncomplete) as caught:
+        queue.publish_many(rows(50), resume="a", progress=lambda stored: 1 / 0)
+    assert isinstance(caught.value.__cause__, ZeroDivisionError) and caught.value.index == site.count() < 50
+
+
+def test_it_continues_after_an_outage_and_a_bad_row(site, connect):
+    def failing():
+        yield from rows(100)
+        outage.enter_context(site.outage())
+        yield from rows(300, 100)
+
+    queue = connect(max_batch=20, max_in_flight=40)
+    with contextlib.ExitStack() as outage, pytest.raises(PublishIncomplete):
+        queue.publish_many(failing(), resume="a")
+    queue.publish("other", 0)
+    before, queue = site.count() - 1, connect(timeout=30)
+    with pytest.raises(PublishIncomplete, match="item 250") as caught:
+        queue.publish_many([*rows(250), ("", 0)], resume="a")
+    assert (caught.value.index, len(caught.value.seqs)) == (250, 250 - before)
+    assert len(queue.publish_many(rows(300), resume="a")) == 50
+    check_stored(site, 300)
+
+
+@pytest.mark.not_on("embedded", "hub on file", reason="a file loses no replies")
+def test_lost_replies_are_no_conflict(site, connect):
+    lost = site.proxy.cut_after(contains("imports"), count=7)
+    assert len(connect(timeout=30, max_batch=10).publish_many(rows(50), resume="a")) == 50
+    assert lost.hits
+    check_stored(site, 50)
+
+
+STORED = [("g", 1), Message("g", 2, headers={"a": 1}), ("h", 3)]
+CHANGED = {
+    "event": [("g", 9), *STORED[1:]],
+    "group": [("x", 1), *STORED[1:]],
+    "order": STORED[::-1],
+    "header": [STORED[0], Message("g", 2, headers={"a": 2}), STORED[2]],
+    "priority": [*STORED[:2], ("h", 3, 1)],
+    "first row missing": STORED[1:],
+}
+
+
+@pytest.mark.not_on("hub on file", reason="nothing is sent")
+def test_a_changed_input_is_refused_before_anything_is_sent(site, connect):
+    queue = connect(timeout=30)
+    queue.publish_many(STORED, resume="a")
+    for changed in CHANGED.values():
+        with pytest.raises(InvalidMessage, match=r"'a' has stored 3 rows.*current time"):
+            queue.publish_many([*changed, ("new", 1)], resume="a", progress=pytest.fail)
+    for short in ([], STORED[:2]):
+        with pytest.raises(InvalidMessage, match=f"has only {len(short)}"):
+            queue.publish_many(short, resume="a")
+    assert site.count() == 3
+
+
+def test_the_stored_digest_never_changes(tmp_path):
+    """Imports that an earlier version has begun must continue."""
+    full = Message("ü", [1], 2, rank=-1, delay=1.5, headers={"a": 1}, dedup_id="d", key="k", expires=60)
+    with rqfast.connect(tmp_path / "q.db") as queue:
+        queue.publish_many([("g", {"n": 1}), full], resume="a")
+        assert rqfast.Database(queue).query("SELECT stored,digest FROM rqfast_imports") == [[2, "7209f35222de6238"]]
+
+
+def test_what_differs_in_each_run_is_no_change(site, connect):
+    class Tracing(rqfast.Hooks):
+        def publishing(self, sending):
+            sending.headers["trace"] = next(traces)
+
+    traces = itertools.count()
+    queue = connect(timeout=30, hooks=[Tracing()])
+    messages = [Message("g", n, key="k", if_waiting="replace") for n in range(2)]
+    messages += [Message("h", n, dedup_id="one") for n in range(2)]
+    assert len(set(queue.publish_many(messages, resume="a"))) == 2
+    queue.publish_many([*messages, Message("h", 5, dedup_id="one"), ("h", 6)], resume="a")
+    assert [(one.event, one.headers) for one in site.observer.peek("h")] == [(0, {"trace": 0}), (6, {"trace": 1})]
+    assert site.events("g") == [1]
+
+
+@pytest.mark.parametrize("connections", [1, 2])
+def test_of_two_imports_with_one_name_one_stops(site, connections):
+    def source():
+        # Both have read the position when they get here.
+        barrier.wait(30)
+        yield from rows(200)
+
+    def run(queue):
+        try:
+            queue.publish_many(source(), resume="a")
+        except PublishIncomplete as error:
+            errors.append(error)
+
+    errors, barrier = [], threading.Barrier(2)
+    queues = [site.stack.enter_context(rqfast.connect(site.url, **site.options(30, max_batch=10))) for _ in range(2)]
+    threads = [threading.Thread(target=run, args=[queues[n % connections]]) for n in range(2)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join(60)
+    assert len(errors) == 1 and "another import with the name 'a'" in str(errors[0])
+    check_stored(site, 200)
+
+
+def test_names_can_be_listed_and_forgotten(site, connect):
+    queue = connect(timeout=30)
+    for name, count in (("b", 2), ("a x'61'", 3), ("empty", 0)):
+        queue.publish_many(rows(count), resume=name)
+    assert [(one.name, one.stored) for one in queue.imports()] == [("a x'61'", 3), ("b", 2)]
+    assert (queue.forget_import("b"), queue.forget_import("b"), site.count()) == (True, False, 5)
+    assert len(queue.publish_many(rows(2), resume="b")) == 2
+
+
+def test_an_import_stops_when_its_name_is_forgotten(site):
+    def source():
+        yield "g", 0
+        wait_until("the position", lambda: site.observer.forget_import("a"))
+        yield "g", 1
+
+    with rqfast.connect(site.url, **site.options(30)) as queue, pytest.raises(PublishIncomplete, match="forgotten"):
+        queue.publish_many(source(), resume="a")
+    assert site.events("g") == [0]
+
+
+def test_names_are_kept_for_thirty_days_after_their_last_use(tmp_path):
+    clock = Clock()
+    with rqfast.connect(tmp_path / "q.db", clock=clock) as queue:
+        for name in ("used", "again", "old"):
+            queue.publish_many(rows(3), resume=name)
+        clock.advance(30 * DAY - 1)
+        assert len(queue.publish_many(rows(3), resume="used")) == 0
+        clock.advance(29 * DAY)
+        assert [(one.name, one.used_at) for one in queue.imports()] == [("used", clock.now - 29 * DAY)]
+        assert len(queue.publish_many(rows(2), resume="again")) == 2
+        assert rqfast.Database(queue).query("SELECT name FROM rqfast_imports ORDER BY 1") == [["again"], ["used"]]
+
+
+def test_the_command_lists_and_forgets_names(tmp_path):
+    url = ["--url", str(tmp_path / "q.db")]
+    with rqfast.connect(url[1]) as queue:
+        queue.publish_many(rows(1200), resume="orders\x1b[2J")
+    shown = call("imports", "list", *url).ok.out
+    assert "1,200" in shown and "\x1b" not in shown
+    [listed] = call("imports", "list", "--json", *url).ok.json
+    assert (listed["name"], listed["stored"]) == ("orders\x1b[2J", 1200)
+    assert call("imports", "forget", listed["name"], *url).ok
+    assert call("imports", "forget", listed["name"], *url).status == 1
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"resume": ""}, InvalidMessage),
+        ({"resume": True}, TypeError),
+        ({"resume": "a", "atomic": True}, InvalidMessage),
+        ({"progress": 1}, TypeError),
+    ],
+    ids=str,
+)
+def test_wrong_options_are_refused(tmp_path, options, error):
+    with rqfast.connect(tmp_path / "q.db") as queue:
+        with pytest.raises(error, match=next(iter(options))):
+            queue.publish_many([("g", 1)], **options)
+        assert queue.stats().messages == 0

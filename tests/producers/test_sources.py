@@ -1,0 +1,164 @@
+"""The source of a `publish_many` may be slow or endless, and the program may be interrupted."""
+
+import asyncio
+import itertools
+import re
+import sqlite3
+import threading
+import time
+from contextlib import closing
+
+import pytest
+
+import rqfast
+from tests.cluster import wait_until
+from tests.producers.site import TIMEOUT
+
+
+def counts_of(error):
+    """Return the stored and the unknown rows that the note of an interrupt names."""
+    [note] = error.__notes__
+    numbers = [int(word) for word in re.findall(r"\d+", note)]
+    return numbers[0], sum(numbers[1:])
+
+
+@pytest.mark.parametrize("resume", [None, "a"])
+def test_rows_are_sent_while_the_source_waits(site, resume):
+    def rows():
+        for burst in (1, 2, 3):
+            yield from (("g", n) for n in range(20))
+            wait_until("the rows", lambda burst=burst: site.count() == 20 * burst)
+            threads.add(threading.current_thread())
+
+    threads = set()
+    with rqfast.connect(site.url, **site.options(timeout=30)) as queue:
+        assert len(queue.publish_many(rows(), resume=resume)) == 60
+    assert threads == {threading.current_thread()}
+
+
+@pytest.mark.parametrize("resume", [None, "a"])
+def test_rows_are_sent_while_an_async_source_waits(site, resume):
+    async def rows():
+        for burst in (1, 2, 3):
+            for n in range(20):
+                yield "g", n
+            await asyncio.to_thread(wait_until, "the rows", lambda burst=burst: site.count() == 20 * burst)
+
+    async def script():
+        async with rqfast.connect_async(site.url, **site.options(timeout=30)) as queue:
+            return await queue.publish_many(rows(), resume=resume)
+
+    assert len(asyncio.run(script())) == 60
+
+
+def test_a_slow_source_uses_up_no_timeout(site, connect):
+    def rows():
+        for n in range(3):
+            time.sleep(1.2)
+            seen.append(site.count())
+            yield "g", n
+
+    seen = []
+    assert len(connect(timeout=1).publish_many(rows())) == 3
+    assert seen[-1] > 0
+
+
+def test_a_quiet_source_outlasts_an_outage(site):
+    def rows():
+        with site.outage():
+            yield "g", 0
+            time.sleep(4 * TIMEOUT)
+            yield "g", 1
+        wait_until("the rows", lambda: site.count() == 2)
+
+    with rqfast.connect(site.url, **site.options()) as queue:
+        assert len(queue.publish_many(rows())) == 2
+
+
+def test_a_cursor_is_read_in_its_own_thread(site, tmp_path):
+    with closing(sqlite3.connect(":memory:")) as database, rqfast.connect(site.url, **site.options(30)) as queue:
+        query = "WITH c(n) AS (SELECT 0 UNION ALL SELECT n+1 FROM c LIMIT 6000) SELECT 'g',n FROM c"
+        queue.publish_many(database.execute(query))
+    assert site.events("g") == list(range(6000))
+
+
+@pytest.mark.parametrize("kind", [KeyboardInterrupt, SystemExit])
+def test_an_interrupt_keeps_its_type_and_says_what_is_stored(site, kind):
+    def rows():
+        yield from ((f"g{n % 3}", n) for n in range(250))
+        raise kind
+
+    with rqfast.connect(site.url, **site.options(30)) as queue, pytest.raises(kind) as caught:
+        queue.publish_many(rows())
+    stored, unknown = counts_of(caught.value)
+    assert stored <= site.count() <= stored + unknown == 250
+
+
+def test_an_interrupt_in_an_outage_ends_the_call(site):
+    def rows():
+        yield "g", 0
+        wait_until("the first row", site.count)
+        site.stack.enter_context(outage)
+        yield from (("g", n) for n in range(1, 30))
+        raise KeyboardInterrupt
+
+    outage = site.outage()
+    with rqfast.connect(site.url, **site.options(30, max_batch=10)) as queue:
+        with pytest.raises(KeyboardInterrupt) as caught:
+            queue.publish_many(rows())
+        outage.__exit__(None, None, None)
+        queue.publish("g", "after")
+    stored, unknown = counts_of(caught.value)
+    *events, last = site.events("g")
+    assert last == "after" and events == list(range(len(events)))
+    assert stored <= len(events) <= stored + unknown <= 11
+
+
+@pytest.mark.parametrize("how", ["the call", "its task", "at once", "timeout"])
+def test_a_cancellation_says_what_is_stored(site, how):
+    async def rows():
+        for n in range(20):
+            yield "g", n
+        yielded.set()
+        await asyncio.Event().wait()
+
+    async def script():
+        async with rqfast.connect_async(site.url, **site.options(30)) as queue:
+            call = queue.publish_many(rows())
+            waited = asyncio.create_task(call) if how == "its task" else call
+            if how != "at once":
+                await yielded.wait()
+            if how == "timeout":
+                with pytest.raises(TimeoutError) as caught:
+                    async with asyncio.timeout(0):
+                        await call
+                return caught.value.__cause__
+            waited.cancel()
+            with pytest.raises(asyncio.CancelledError) as caught:
+                await waited
+            assert call.cancelled()
+            return caught.value
+
+    yielded = asyncio.Event()
+    stored, unknown = counts_of(asyncio.run(script()))
+    assert stored <= site.count() <= stored + unknown == 20
+
+
+def test_an_endless_source_stops_at_a_failure(site, connect):
+    site.refuse_poison()
+    with pytest.raises(rqfast.PublishIncomplete, match="poisoned"):
+        connect(timeout=30, max_batch=10, max_in_flight=30).publish_many(("g", "poison") for _ in itertools.count())
+    assert site.count() == 0
+
+
+def test_closing_stops_it_and_stores_what_was_taken(site):
+    def rows():
+        yield from (("g", n) for n in range(5))
+        queue.close()
+        yield "g", 5
+
+    queue = rqfast.connect(site.url, **site.options(30))
+    with pytest.raises(rqfast.PublishIncomplete) as caught:
+        queue.publish_many(rows())
+    assert isinstance(caught.value.__cause__, rqfast.Closed)
+    assert (caught.value.index, caught.value.unknown, site.events("g")) == (5, 0, list(range(5)))
