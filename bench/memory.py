@@ -1,4 +1,4 @@
-"""Print the peak memory of a `publish_many` and the size of its result: `python -m bench.memory URL MESSAGES`."""
+"""Print the peak memory of `publish_many` and its result's size: `python -m bench.memory URL MESSAGES [NAME]`."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from rqfast import connect
 STATUS = Path("/proc/self/status")
 
 
-def main(url: str, messages: int) -> None:
-    """Publish from a generator, and print both sizes in bytes."""
+def main(url: str, messages: int, resume: str | None = None) -> None:
+    """Publish from a generator, with this name for `resume=`, and print both sizes in bytes."""
     with connect(url) as queue:
-        ids = queue.publish_many((f"g{n % 1000}", {"number": n}) for n in range(messages))
+        ids = queue.publish_many(((f"g{n % 1000}", {"number": n}) for n in range(messages)), resume=resume)
     assert len(ids) == messages
     # getrusage would include the peak of the process that started this one.
     peak = int(re.findall(r"VmHWM:\s*(\d+)", STATUS.read_text())[0]) * 1024
@@ -22,4 +22,4 @@ def main(url: str, messages: int) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], int(sys.argv[2]))
+    main(sys.argv[1], int(sys.argv[2]), *sys.argv[3:])

@@ -17,10 +17,18 @@ def publish(job: Job) -> None:
             queue.publish(group, event)
 
 
-def publish_many(job: Job) -> None:
+def publish_many(job: Job, **options: Any) -> None:
     """Publish everything in one call."""
     with rqfast.connect(job.url) as queue, job.timed():
-        queue.publish_many(job.rows())
+        queue.publish_many(job.rows(), **options)
+
+
+def publish_soon(job: Job) -> None:
+    """Publish in a loop that waits only at its end."""
+    with rqfast.connect(job.url) as queue, job.timed():
+        for group, event in job.rows():
+            queue.publish_soon(group, event)
+        queue.flush()
 
 
 async def publish_in_tasks(job: Job, tasks: int) -> None:
