@@ -87,6 +87,7 @@ nav:
       - Workers: subscriptions.md
       - Handlers with several steps: steps.md
       - The queue: queue.md
+      - Publishing a lot: publishing.md
       - Periodic jobs: schedules.md
       - Inbox and outbox: outbox.md
       - Limit each customer: tenants.md
