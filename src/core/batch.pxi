@@ -71,9 +71,8 @@ cdef class Batch:
     cdef bint has_dependents
     cdef public double since
 
-    def __init__(self, int lane=0, double since=0.0):
+    def __init__(self, int lane=0):
         self.lane = lane
-        self.since = since
         self.acks = []
         self.others = []
         self.publishes = []

@@ -217,6 +217,11 @@ cdef class Operation:
         """True unless the caller was cancelled or has its result."""
         return not self._awaited()._is_abandoned()
 
+    @property
+    def has_stream(self):
+        """True if it belongs to a stream."""
+        return self.stream is not None
+
     cdef Operation _awaited(self):
         if self.kind == IS_SETTLE and (<Settlement>self).next_claim is not None:
             return (<Settlement>self).next_claim

@@ -1,5 +1,6 @@
 """Ordinary programs: they end without `flush`, fork, use gevent, press Ctrl-C, and handle errors."""
 
+import asyncio
 import contextlib
 import gc
 import json
@@ -240,3 +241,36 @@ def test_the_command_waits_through_an_outage_while_it_reads_a_pipe(site, tmp_pat
         assert (process.returncode, site.count()) == (3, 1) and errors.endswith(b"with the input after line 1\n")
     else:
         assert (process.returncode, site.count()) == (0, 2)
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+def test_closing_on_another_loop_reports_what_the_first_one_left(tmp_path):
+    async def first():
+        queue = await rqfast.connect_async(tmp_path / "q.db", max_batch=1)
+        for n in range(100):
+            await queue.publish_soon("g", n)
+        return queue
+
+    async def second():
+        with pytest.raises(rqfast.RqfastError) as caught:
+            await queue.close()
+        return caught.value
+
+    queue = asyncio.run(first())
+    assert "of 100 calls in the background failed" in asyncio.run(second()).__notes__[0]
+
+
+def test_closing_from_outside_the_loop(tmp_path):
+    async def publish():
+        await queue.publish_soon("g", 1)
+
+    queue = rqfast.AsyncSqliteTransport(tmp_path / "q.db")
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        asyncio.set_event_loop(loop)
+        try:
+            loop.run_until_complete(publish())
+            loop.run_until_complete(queue.close())
+        finally:
+            asyncio.set_event_loop(None)
+    with rqfast.connect(tmp_path / "q.db") as reader:
+        assert reader.stats().messages == 1

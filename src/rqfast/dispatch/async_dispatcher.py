@@ -341,12 +341,11 @@ class Dispatcher:
             self.is_open = True
             self.outgoing.on_progress()
             self.fill_lanes()
-        elif isinstance(error, Unavailable) and self._streams.active and self._loop is not None:
-            # Calls in the background outlast this outage too.
-            self._batcher.limit_deadlines(math.ulp(0))
-            self.outgoing.keep_waiting(self._batcher, Batch(since=self.outgoing.stalled_since), error, error)
-            self._loop.call_later(RETRY_DELAY, self.fill_lanes)
-            self.outgoing.update()
+        elif isinstance(error, Unavailable) and self._streams.active:
+            # The calls of streams outlast this outage too.
+            self.outgoing.on_outage(error)
+            self._reject(self._drain_unless(lambda operation: operation.has_stream), error)
+            task.get_loop().call_later(RETRY_DELAY, self.fill_lanes)
         elif isinstance(error, RqfastError):
             self._reject(self._batcher.drain(), error)
         else:
@@ -437,6 +436,7 @@ class Dispatcher:
             if must_pause := batch.has_callers:
                 self._batcher.put_back(batch)
         except RqfastError as error:
+            self.outgoing.on_progress()
             if not self._batcher.separate(batch, error):
                 batch.reject(error)
         except Exception as error:
@@ -466,10 +466,10 @@ class Dispatcher:
             try:
                 return await self._backend.lanes[lane].send(batch)
             except Undecided as error:
-                self.outgoing.keep_waiting(self._batcher, batch, error, self._not_sent_error())
+                self.outgoing.keep_waiting(self._batcher, batch, OutcomeUnknown(str(error)), self._not_sent_error())
                 self.outgoing.update()
                 if not batch.has_callers:
-                    raise
+                    raise self._not_sent_error() from error
                 await asyncio.sleep(RETRY_DELAY)
 
     def _on_not_applied(self, batch: Batch) -> None:
@@ -667,6 +667,13 @@ class Dispatcher:
         if self._loop not in (None, asyncio.get_running_loop()) and self._loop_pid != os.getpid():
             # After a fork, the calls, leases and sockets belong to the parent.
             return
+        if self._loop is not None and self._loop.is_closed():
+            # Nothing can send these calls any more.
+            self._stopped = True
+            self.outgoing.abort()
+            self._batcher.drain()
+            self._in_flight.clear()
+            self._streams.advance()
         try:
             with self.outgoing.closing(self.send_rows):
                 await self.waiting_claims.close()
@@ -688,8 +695,10 @@ class Dispatcher:
             read.cancel()
         for batch, _task in self._in_flight.values():
             batch.reject_claims(Closed("this transport was closed while a claim was in flight"))
-        if self._opening is not None and not self._has_live_operations():
-            self._opening.cancel()
+        if self._opening is not None:
+            self._drain_unless(lambda operation: operation.is_wanted)
+            if not self._batcher.waiting():
+                self._opening.cancel()
         while self._must_drain():
             tasks: list[asyncio.Task[Any]] = [task for _, task in self._in_flight.values()]
             tasks += self._background_tasks
@@ -720,9 +729,12 @@ class Dispatcher:
             now < self.drain_until
         )
 
-    def _has_live_operations(self) -> bool:
-        """Drop cancelled operations that were not sent. Return whether a caller waits for any other."""
+    def _drain_unless(self, stays: Callable[[Operation], bool]) -> list[Operation]:
+        """Remove and return the waiting operations for which `stays` is false."""
+        removed = []
         for operation in self._batcher.drain():
-            if operation.is_wanted:
+            if stays(operation):
                 self._batcher.add(operation)
-        return self._batcher.waiting() > 0
+            else:
+                removed.append(operation)
+        return removed

@@ -61,7 +61,8 @@ class SoonFuture(WatchedFuture):
         return is_cancelled
 
     def set_exception(self, exception: Any, /) -> None:
-        super().set_exception(exception)
+        with suppress(RuntimeError):  # Its loop has ended, so its callbacks cannot run.
+            super().set_exception(exception)
         # `flush` and `close` report it, so asyncio need not.
         self.peek_exception()
         if self.outgoing.logs_lost and isinstance(exception, LeaseLost):
@@ -121,7 +122,10 @@ class TaskOutgoing(Outgoing):
 
     def own_stream(self) -> Stream:
         """Return the stream of this task."""
-        task = asyncio.current_task()
+        try:
+            task = asyncio.current_task()
+        except RuntimeError:  # as in `loop.run_until_complete(queue.close())`
+            task = None
         if task is None:
             return self._nobody
         stream = self._tasks.get(task)
