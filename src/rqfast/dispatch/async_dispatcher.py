@@ -47,6 +47,7 @@ from ..sql.migrations import STATISTICS_CLEANUP_INTERVAL
 from . import notify
 from .claim_ahead import ClaimAhead
 from .combined_results import OnLost, accurate_error, first_failure
+from .deadlines import Deadlines
 from .outgoing import Outgoing, log_unreported
 from .poll_policy import PollPolicy
 from .publish_many import LINGER
@@ -61,8 +62,6 @@ MAX_LATENESS = 0.25
 RETRY_DELAY = 0.05
 # How long closing waits for the calls that were started, in seconds.
 DRAIN_TIMEOUT = 10.0
-# A server's error text is cut to this length.
-MAX_ERROR_TEXT = 200
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -114,6 +113,7 @@ class Dispatcher:
         self.is_open: bool = False
         self._opening: asyncio.Task[None] | None = None
         self._in_flight: dict[int, tuple[Batch, asyncio.Task[None]]] = {}
+        self._deadlines = Deadlines(backend, self._batcher, self.outgoing, self._in_flight)
         self._expiry_timer: asyncio.TimerHandle | None = None
         self._has_sent_later = False
         self._cleanup_priority: int | None = None
@@ -466,10 +466,12 @@ class Dispatcher:
             try:
                 return await self._backend.lanes[lane].send(batch)
             except Undecided as error:
-                self.outgoing.keep_waiting(self._batcher, batch, OutcomeUnknown(str(error)), self._not_sent_error())
+                self.outgoing.keep_waiting(
+                    self._batcher, batch, OutcomeUnknown(str(error)), self._deadlines.not_sent_error()
+                )
                 self.outgoing.update()
                 if not batch.has_callers:
-                    raise self._not_sent_error() from error
+                    raise self._deadlines.not_sent_error() from error
                 await asyncio.sleep(RETRY_DELAY)
 
     def _on_not_applied(self, batch: Batch) -> None:
@@ -598,12 +600,10 @@ class Dispatcher:
         assert self._expiry_timer is not None
         lateness, self._expiry_timer = self._loop.time() - self._expiry_timer.when(), None
         if lateness > MAX_LATENESS:
-            self.outgoing.on_blocked(lateness)
-            for batch, _task in self._in_flight.values():
-                batch.since += lateness
+            self._deadlines.postpone(lateness)
         self._take_back_unstarted()
         if self.timeout < math.inf:
-            self._expire(time.monotonic())
+            self._deadlines.expire(time.monotonic())
         if self._streams.active:
             self.outgoing.update()
         if self._in_flight or self._batcher.waiting():
@@ -616,39 +616,6 @@ class Dispatcher:
                 self._batcher.put_back(batch)
                 self._finish(batch)
                 self._schedule()
-
-    def _expire(self, now: float) -> None:
-        # Operations that arrived since the last run get their deadline now.
-        deadline = now + self.timeout
-        since = min([now, self.outgoing.stalled_since, *(batch.since for batch, _ in self._in_flight.values())])
-        if since + self.timeout <= now:
-            self.outgoing.on_outage(self._not_sent_error())
-        for number, (batch, _task) in self._in_flight.items():
-            lane, grace = self._backend.lanes[number], batch.since + self.timeout
-            batch.set_deadline(deadline)
-            is_over = batch.is_waited_for and batch.all_expired(now, grace)
-            # If other callers still wait, the request continues and may yet be applied. But the calls of streams
-            # can wait for hours, so they go into a new request.
-            can_stop = is_over or batch.stream_calls > 0
-            error = self._timeout_error(lane.may_be_applied or not can_stop, lane.last_error)
-            if (batch.expire(now, error, grace) and can_stop) or is_over:
-                lane.stop_waiting()
-        if expired := self._batcher.expire(now, deadline, since + self.timeout):
-            self._reject(expired, self._not_sent_error())
-
-    def _not_sent_error(self) -> Unavailable:
-        return self._backend.unavailable(f"the request was not sent within {self.outgoing.timeout:g} s")
-
-    def _timeout_error(self, may_be_applied: bool, last_error: str) -> RqfastError:
-        text = f"no result within {self.timeout:g} s"
-        if last_error:
-            text += f" (last error: {last_error[:MAX_ERROR_TEXT]})"
-        if not may_be_applied:
-            return self._backend.unavailable(text)
-        return OutcomeUnknown(
-            f"{text}; this call may have taken effect. Publish again with the same dedup_id. A claimed message returns "
-            "to the queue when its lease ends"
-        )
 
     def _reject(self, operations: Sequence[Operation], error: RqfastError) -> None:
         for operation in operations:

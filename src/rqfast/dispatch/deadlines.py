@@ -1,0 +1,77 @@
+"""Decides which calls of an event loop have timed out, and which error is true for each."""
+
+from __future__ import annotations
+
+import asyncio
+from copy import copy
+
+from .._core import Batch, Batcher
+from ..backends.base import Backend
+from ..errors import OutcomeUnknown, RqfastError, Unavailable
+from .outgoing import Outgoing
+
+# A server's error text is cut to this length.
+MAX_ERROR_TEXT = 200
+
+
+class Deadlines:
+    """The deadlines of one dispatcher's operations.
+
+    Args:
+        in_flight: the batch and the task of each busy lane.
+    """
+
+    def __init__(
+        self,
+        backend: Backend,
+        batcher: Batcher,
+        outgoing: Outgoing,
+        in_flight: dict[int, tuple[Batch, asyncio.Task[None]]],
+    ) -> None:
+        self._backend = backend
+        self._batcher = batcher
+        self._outgoing = outgoing
+        self._in_flight = in_flight
+        self._timeout = backend.timeout
+
+    def postpone(self, seconds: float) -> None:
+        """Do not count the time for which the loop was blocked."""
+        self._outgoing.on_blocked(seconds)
+        for batch, _task in self._in_flight.values():
+            batch.since += seconds
+
+    def expire(self, now: float) -> None:
+        """Fail the operations that timed out, and stop the requests that nobody waits for."""
+        # Operations that arrived since the last run get their deadline now.
+        deadline = now + self._timeout
+        since = min([now, self._outgoing.stalled_since, *(batch.since for batch, _ in self._in_flight.values())])
+        if since + self._timeout <= now:
+            self._outgoing.on_outage(self.not_sent_error())
+        for number, (batch, _task) in self._in_flight.items():
+            lane, grace = self._backend.lanes[number], batch.since + self._timeout
+            batch.set_deadline(deadline)
+            is_over = batch.is_waited_for and batch.all_expired(now, grace)
+            # If other callers still wait, the request continues and may yet be applied. But the calls of streams
+            # can wait for hours, so they go into a new request.
+            can_stop = is_over or batch.stream_calls > 0
+            error = self._timeout_error(lane.may_be_applied or not can_stop, lane.last_error)
+            if (batch.expire(now, error, grace) and can_stop) or is_over:
+                lane.stop_waiting()
+        if expired := self._batcher.expire(now, deadline, since + self._timeout):
+            error = self.not_sent_error()
+            for operation in expired:
+                operation.reject_caller(copy(error))
+
+    def not_sent_error(self) -> Unavailable:
+        return self._backend.unavailable(f"the request was not sent within {self._outgoing.timeout:g} s")
+
+    def _timeout_error(self, may_be_applied: bool, last_error: str) -> RqfastError:
+        text = f"no result within {self._timeout:g} s"
+        if last_error:
+            text += f" (last error: {last_error[:MAX_ERROR_TEXT]})"
+        if not may_be_applied:
+            return self._backend.unavailable(text)
+        return OutcomeUnknown(
+            f"{text}; this call may have taken effect. Publish again with the same dedup_id. A claimed message returns "
+            "to the queue when its lease ends"
+        )
