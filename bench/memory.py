@@ -11,14 +11,18 @@ from rqfast import connect
 STATUS = Path("/proc/self/status")
 
 
+def peak_memory() -> int:
+    """Return the most memory that this process has used, in bytes."""
+    # getrusage would include the peak of the process that started this one.
+    return int(re.findall(r"VmHWM:\s*(\d+)", STATUS.read_text())[0]) * 1024
+
+
 def main(url: str, messages: int, resume: str | None = None) -> None:
     """Publish from a generator, with this name for `resume=`, and print both sizes in bytes."""
     with connect(url) as queue:
         ids = queue.publish_many(((f"g{n % 1000}", {"number": n}) for n in range(messages)), resume=resume)
     assert len(ids) == messages
-    # getrusage would include the peak of the process that started this one.
-    peak = int(re.findall(r"VmHWM:\s*(\d+)", STATUS.read_text())[0]) * 1024
-    print(peak, sys.getsizeof(ids) + (sum(map(sys.getsizeof, ids)) if isinstance(ids, list) else 0))
+    print(peak_memory(), sys.getsizeof(ids) + (sum(map(sys.getsizeof, ids)) if isinstance(ids, list) else 0))
 
 
 if __name__ == "__main__":

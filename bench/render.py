@@ -26,7 +26,7 @@ GROUPS = {
     "own statements": "Calls with your own SQL",
     "limits": "Limits for all workers together",
     "scale": "Prefixes and limits in a large queue",
-    "producers": "An import that can be killed",
+    "producers": "Publishing a lot",
     "import": "Publishing a file",
     "embedded": "A SQLite file",
     "latency": "Latency of a single call",

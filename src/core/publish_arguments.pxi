@@ -38,7 +38,6 @@ cpdef str check_id(value, str argument):
 
 
 cdef enum:
-    COPY_BELOW = 480
     # A cluster replicates this in about a second.
     MAX_EVENT = 16 << 20
 
@@ -46,7 +45,6 @@ MAX_EVENT_SIZE = MAX_EVENT
 
 
 cdef bytes _encoded(object event, object encode):
-    cdef bytes data
     if type(event) is bytes:
         return _checked_json(<bytes>event)
     if encode is not None:
@@ -54,9 +52,7 @@ cdef bytes _encoded(object event, object encode):
     if type(event) not in _PLAIN and hasattr(event, "model_dump_json"):
         return _encoded_by_user(event.model_dump_json(), False)
     try:
-        data = dump_json(event)
-        # Copy small results. orjson allocates at least 1 KiB for each, which would fragment the memory.
-        return PyBytes_FromStringAndSize(PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)) if len(data) < COPY_BELOW else data
+        return dump_json(event)
     except TypeError as error:
         raise TypeError(f"event cannot be stored as JSON: {error}; the option encode= can convert it") from error
 
@@ -96,7 +92,8 @@ cdef Publish _simple_publish(str group, bytes data):
             "publish its address", "event")
     cdef Publish call = Publish.__new__(Publish)
     call.group = group
-    call.data = data
+    # A result of orjson keeps a buffer of several times its size, which the limit of the streams would not see.
+    call.data = PyBytes_FromStringAndSize(PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
     call.size = len(data) + len(group) + 16
     return call
 

@@ -121,7 +121,7 @@ def test_the_buffer_is_limited_in_bytes(site, connect):
         with contextlib.suppress(Unavailable):
             for _ in range(100):
                 taken.append(queue.publish_soon("g", "x" * 900_000))
-        assert 30 <= len(taken) <= 40
+        assert 15 <= len(taken) <= 20
         with pytest.raises(AWAY):
             queue.flush()
 

@@ -29,7 +29,7 @@ from .._core import (
 from ..backends.base import Query
 from ..backends.clock import QueueClock
 from ..backends.locks import NonReentrantLock, Sleepers
-from ..backends.sqlite.database import SqliteDatabase
+from ..backends.sqlite.database import MAX_BATCH_SIZE, SqliteDatabase
 from ..backends.sqlite.user_connection import UserConnectionPublisher
 from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable
 from ..options import TransportOptions
@@ -46,8 +46,6 @@ from .prefixes import PrefixIndexes
 from .publish_many import LINGER
 from .publish_soon import PublishFuture, ThreadOutgoing
 from .timers import DueTimers
-
-MAX_SIZE = 8 << 20
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -88,7 +86,7 @@ class BlockingSqliteDispatcher:
     def restart(self) -> None:
         """Reset locks and calls. A child must not run its parent's calls."""
         self.outgoing: ThreadOutgoing = ThreadOutgoing(self._options, self._database.busy_timeout, self.name)
-        self._batcher = Batcher(1, self._options.max_batch, MAX_SIZE, streams=self.outgoing.streams)
+        self._batcher = Batcher(1, self._options.max_batch, MAX_BATCH_SIZE, streams=self.outgoing.streams)
         # A list has the rows of a `publish_many`.
         self._arrived: deque[Operation | list[Publish]] = deque()
         self._write_lock = NonReentrantLock()

@@ -21,7 +21,7 @@ from ..options import TransportOptions
 from ..text import count
 
 # The bytes that wait in the background, and those of each `publish_many`.
-MAX_BUFFER = 32 << 20
+MAX_BUFFER = 16 << 20
 
 log: logging.Logger = logging.getLogger("rqfast")
 

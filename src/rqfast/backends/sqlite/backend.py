@@ -14,7 +14,7 @@ from ...sql.user_statements import for_sqlite
 from ..base import Backend, ClaimFilter, Query, WorkFound
 from ..clock import QueueClock
 from ..hub.client import HubClient
-from .database import SqliteDatabase
+from .database import MAX_BATCH_SIZE, SqliteDatabase
 from .user_connection import UserConnectionPublisher
 from .write_thread import WriteThread
 
@@ -121,7 +121,7 @@ class SqliteBackend(Backend):
 
     @property
     def max_request_size(self) -> int:
-        return 8 << 20
+        return MAX_BATCH_SIZE
 
     @property
     def opening_status(self) -> str:

@@ -57,6 +57,8 @@ from .reader import SqliteReader, read_snapshot
 log: logging.Logger = logging.getLogger("rqfast")
 
 SYNCHRONOUS = ("OFF", "NORMAL", "FULL", "EXTRA")
+# The bytes of messages in one transaction. It needs up to 25 times as much memory, if Python stores text with emoji.
+MAX_BATCH_SIZE = 2 << 20
 # How long a repeated batch of streams waits for the lock, in seconds. A short wait notices a timeout or Ctrl-C soon.
 RETRY_BUSY_TIMEOUT = 0.1
 
