@@ -21,8 +21,10 @@ cdef extern from "Python.h":
     long PyLong_AsLongAndOverflow(object value, int* overflow) except? -1
 
 import re
+from bisect import bisect_left
 from collections import deque
 from copy import copy as copy_error
+from operator import attrgetter
 from types import GenericAlias
 
 import orjson

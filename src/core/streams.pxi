@@ -240,6 +240,10 @@ cdef class Stream:
         cdef Operation call
         return [call for call in self.calls.to_list() if not call._is_abandoned()]
 
+    def find(self, long long made):
+        """Return its call with this number. The calls must have been added in the order in which they were made."""
+        return self.calls.items[bisect_left(self.calls.items, made, self.calls.head, key=attrgetter("made"))]
+
     def has_ended(self, long long made):
         """Return True if all its calls up to this number have ended."""
         return self._oldest() > made

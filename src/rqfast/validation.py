@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import math
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
@@ -200,6 +201,8 @@ def validate_publish_many(atomic: Any, statements: Any, resume: Any, progress: A
         raise InvalidMessage("with_statements= needs atomic=True", "with_statements")
     if atomic and resume is not None:
         raise InvalidMessage("pass either atomic=True or resume=, not both", "resume")
+    if inspect.iscoroutinefunction(progress):
+        raise TypeError("progress must be a plain function, got an async one")
     if progress is not None and not callable(progress):
         raise TypeError(f"progress must be a function that takes a number, got {type(progress).__name__}")
 

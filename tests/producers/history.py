@@ -19,6 +19,7 @@ import time
 
 import rqfast
 from tests.producers.site import Site
+from tests.proxy import contains
 
 TIMEOUT = 0.3
 FAULT_SECONDS = 3 * TIMEOUT
@@ -160,6 +161,8 @@ class Episode:
         if self.fault == "kill":
             os.kill(os.getpid(), signal.SIGKILL)
         if self.fault == "lost replies" and not self.site.is_file:
+            # Begin with a request whose caller waits, so that a wrong error cannot go unseen.
+            self.site.proxy.cut_after(contains("single"), count=None).wait(timeout=60)
             self.site.proxy.cut_after(count=None)
         if self.fault == "stalled loop" and loop is not None:
             for _ in range(2):
@@ -170,7 +173,7 @@ class Episode:
             with self.site.outage() if is_away else contextlib.nullcontext():
                 # A client gives a silent hub a second before its own timeout begins.
                 time.sleep(
-                    TIMEOUT if self.fault == "refusal" else FAULT_SECONDS + is_away * ("RQFAST_HUB" in os.environ)
+                    TIMEOUT if self.fault == "refusal" else FAULT_SECONDS + is_away * 2 * ("RQFAST_HUB" in os.environ)
                 )
         if not self.site.is_file:
             self.site.proxy.clear()

@@ -357,3 +357,19 @@ def test_a_cancelled_future_of_a_thread_is_never_stored(site):
         kept = [n for n, future in enumerate(futures) if not future.cancel()]
         assert not concurrent.futures.wait(futures, 60).not_done
     assert site.events("g") == kept
+
+
+@pytest.mark.parametrize("kind", ["async", "wrapped"])
+def test_a_wait_that_asyncio_cancels_leaves_no_gap(site, kind):
+    async def script():
+        options = site.options(timeout=30, max_batch=1)
+        is_async = kind == "async"
+        queue = await rqfast.connect_async(site.url, **options) if is_async else rqfast.connect(site.url, **options)
+        with site.outage():
+            futures = [queue.publish_soon("g", n) for n in range(3)]
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(await futures[1] if is_async else asyncio.wrap_future(futures[1]), 0.05)
+        await (queue.close() if is_async else asyncio.to_thread(queue.close))
+
+    asyncio.run(script())
+    assert site.events("g") == [0, 1, 2]

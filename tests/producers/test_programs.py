@@ -238,7 +238,7 @@ def test_the_command_waits_through_an_outage_while_it_reads_a_pipe(site, tmp_pat
                 process.wait(SECONDS)
         errors = process.communicate(timeout=SECONDS)[1]
     if end == "a signal":
-        assert (process.returncode, site.count()) == (3, 1) and errors.endswith(b"with the input after line 1\n")
+        assert (process.returncode, site.count()) == (130, 1) and errors.endswith(b"with the input after line 1\n")
     else:
         assert (process.returncode, site.count()) == (0, 2)
 

@@ -115,3 +115,10 @@ def test_a_link_that_is_too_slow_for_a_full_request(site, resume):
     with slow_link(site.direct, 100_000) as url, rqfast.connect(url, **site.options(timeout=2.5)) as queue:
         assert len(queue.publish_many(rows, resume=resume)) == 600
     check_stored(site, 600)
+
+
+def test_the_error_page_of_a_proxy_is_named_by_its_title(site, connect):
+    queue = connect()
+    site.proxy.answer(502, b"<html>\r\n<head><title>502 Bad Gateway</title></head>\r\n</html>", count=None)
+    with pytest.raises(rqfast.OutcomeUnknown, match=r"\(last error: 502 Bad Gateway\)"):
+        queue.publish("g", 1)

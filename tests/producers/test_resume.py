@@ -1,5 +1,6 @@
 """`publish_many(resume=)` stores each row once and in order, however often it is called."""
 
+import asyncio
 import contextlib
 import itertools
 import threading
@@ -198,8 +199,8 @@ def test_the_command_lists_and_forgets_names(tmp_path):
         ({"resume": True}, TypeError),
         ({"resume": "a", "atomic": True}, InvalidMessage),
         ({"progress": 1}, TypeError),
+        ({"progress": asyncio.sleep}, TypeError),
     ],
-    ids=str,
 )
 def test_wrong_options_are_refused(tmp_path, options, error):
     with rqfast.connect(tmp_path / "q.db") as queue:

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import re
+import signal
 import sqlite3
 import threading
 import time
@@ -162,3 +163,28 @@ def test_closing_stops_it_and_stores_what_was_taken(site):
         queue.publish_many(rows())
     assert isinstance(caught.value.__cause__, rqfast.Closed)
     assert (caught.value.index, caught.value.unknown, site.events("g")) == (5, 0, list(range(5)))
+
+
+def test_a_blocking_queue_refuses_an_async_source():
+    async def rows():
+        yield "g", 1
+
+    with rqfast.connect(":memory:") as queue, pytest.raises(TypeError, match="connect_async"):
+        queue.publish_many(rows())
+
+
+@pytest.mark.skipif(not hasattr(signal, "pthread_kill"), reason="sends a signal")
+def test_ctrl_c_ends_a_call_that_waits_for_a_lock(tmp_path):
+    """SQLite's own wait cannot be interrupted, and here it would outlast the test."""
+    ctrl_c = threading.Timer(0.5, signal.pthread_kill, [threading.main_thread().ident, signal.SIGINT])
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    with (
+        rqfast.connect(tmp_path / "q.db", busy_timeout=600) as queue,
+        closing(sqlite3.connect(tmp_path / "q.db")) as lock,
+    ):
+        lock.execute("BEGIN IMMEDIATE")
+        ctrl_c.start()
+        with pytest.raises(KeyboardInterrupt) as caught:
+            queue.publish_many([("g", 1)])
+    signal.signal(signal.SIGINT, before)
+    assert counts_of(caught.value)[0] == 0

@@ -15,7 +15,7 @@ from ..text import rate as per_second
 from ..transport.sync import Transport
 from .checkpoint import Checkpoint
 from .console import json_line, print_error, print_result, print_text
-from .exit_codes import CommandError, code_of
+from .exit_codes import INTERRUPTED, CommandError, code_of
 from .progress import Bar
 from .reading.messages import MessageFormat
 from .reading.reader import Reader
@@ -67,17 +67,16 @@ class RecordPublisher:
         self._format = message_format
         self._checkpoint = checkpoint
         self._max_rate = max_rate
-        # A pipe cannot be read again, so its lines wait for the database until a signal comes.
-        self._outlasts_outage = reader.source.is_pipe
+        self._has_signal = False
         self._stream: RowStream | None = None
         self._published = self._duplicates = 0
         self._started = time.monotonic()
         self._interrupts = DeferredInterrupts(self._stop_waiting)
 
     def _stop_waiting(self) -> None:
-        if self._outlasts_outage and self._stream is not None:
+        self._has_signal = True
+        if self._stream is not None and self._stream.timeout == math.inf:
             self._stream.timeout = 0.0
-        self._outlasts_outage = False
 
     def run(self, json: bool) -> None:
         interrupted = False
@@ -130,7 +129,8 @@ class RecordPublisher:
         records: list[Record] = []
         last, feed = self._checkpoint.lines, self._transport._row_feed()
         stream = self._stream = feed.stream
-        if self._outlasts_outage:
+        # A pipe cannot be read again, so its lines wait for the database until a signal comes.
+        if self._reader.source.is_pipe and not self._has_signal:
             stream.timeout = math.inf
 
         def read() -> Iterator[list[Record]]:
@@ -169,7 +169,7 @@ class RecordPublisher:
             maybe = f", and some of the next {count(error.unknown, 'message')} may be too"
             if self._checkpoint.file is not None:
                 maybe += " (--resume does not publish them twice)"
-        return CommandError(self._with_status(text, maybe), code_of(error))
+        return CommandError(self._with_status(text, maybe), INTERRUPTED if self._has_signal else code_of(error))
 
     def _with_status(self, text: str, maybe: str = "", advice: str = "") -> str:
         """Add to a text what was published, and how to continue."""

@@ -48,7 +48,7 @@ from . import notify
 from .claim_ahead import ClaimAhead
 from .combined_results import OnLost, accurate_error, first_failure
 from .deadlines import Deadlines
-from .outgoing import Outgoing, log_unreported
+from .outgoing import RETRY_DELAY, Outgoing, log_unreported
 from .poll_policy import PollPolicy
 from .publish_many import LINGER
 from .publish_soon_async import TaskOutgoing
@@ -58,8 +58,6 @@ from .waiting_claims import WaitingClaims
 EXPIRY_INTERVAL = 0.1
 # If a timer is later than this, in seconds, the loop was blocked.
 MAX_LATENESS = 0.25
-# The delay before calls in the background are sent again to a file that refused them, in seconds.
-RETRY_DELAY = 0.05
 # How long closing waits for the calls that were started, in seconds.
 DRAIN_TIMEOUT = 10.0
 

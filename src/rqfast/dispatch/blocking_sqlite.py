@@ -36,11 +36,10 @@ from ..options import TransportOptions
 from ..sql import Statements
 from ..sql.user_statements import for_sqlite
 from . import notify
-from .async_dispatcher import RETRY_DELAY
 from .claim_ahead import BlockingClaimAhead
 from .combined_results import OnLost, accurate_error, first_failure
 from .delivery_thread import DeliveryThread
-from .outgoing import Step, Steps
+from .outgoing import RETRY_DELAY, Step, Steps
 from .poll_policy import PollPolicy
 from .prefixes import PrefixIndexes
 from .publish_many import LINGER

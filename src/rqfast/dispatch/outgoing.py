@@ -22,6 +22,8 @@ from ..text import count
 
 # The bytes that wait in the background, and those of each `publish_many`.
 MAX_BUFFER = 16 << 20
+# The delay before the calls of streams are sent again to a file that refused them, in seconds.
+RETRY_DELAY = 0.05
 
 log: logging.Logger = logging.getLogger("rqfast")
 

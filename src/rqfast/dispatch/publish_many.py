@@ -124,8 +124,8 @@ class RowFeed:
             return
         if taken == self._skipped and not bookmark.matches:
             self._refuse(
-                "the first rows differ now. A likely cause is the current time or a random id in a row, or rows in "
-                "another order, as from a query without ORDER BY"
+                "the first rows differ now. Pass the whole input from its start. Other likely causes are the current "
+                "time or a random id in a row, and rows in another order, as from a query without ORDER BY"
             )
         elif taken < self._skipped and not self._has_more:
             self._refuse(f"the input has only {taken:,}. Pass the whole input from its start, not only the rest")
@@ -210,9 +210,10 @@ class RowFeed:
         if bookmark is not None and bookmark.has_moved(cause):
             cause = RqfastError(
                 f"another import with the name {bookmark.name!r} is running, or the name was forgotten meanwhile; no "
-                "row was published twice. Run one import at a time. The same call again continues after what is stored"
+                "row was published twice. Run one import at a time"
             )
-        text = f"publish_many stopped: {self._status()}; the cause: {cause}"
+        advice = "" if self.resume is None else "; the same call continues after the stored rows, without duplicates"
+        text = f"publish_many stopped: {self._status()}{advice}; the cause: {cause}"
         raise PublishIncomplete(text, self.stream.seqs, self.stored, self.stream.unknown) from cause
 
     def end(self) -> None:
@@ -226,6 +227,13 @@ class RowFeed:
         return f"the first {self.stored} messages were published{maybe}"
 
 
+def _iterator(rows: Any) -> Iterator[Any]:
+    if isinstance(rows, AsyncIterable) and not isinstance(rows, Iterable):
+        raise TypeError("an async iterable needs an async queue; open it with connect_async")
+    items: Iterator[Any] = iter(rows)
+    return items
+
+
 def publish_rows(
     feed: RowFeed,
     rows: Iterable[Any],
@@ -234,7 +242,7 @@ def publish_rows(
     write: Callable[[Transaction], object],
 ) -> array[int]:
     """Run a `publish_many` in this thread."""
-    items = iter(rows)
+    items = _iterator(rows)
     try:
         feed.begin(rows)
         if feed.resume is not None and feed.wants_rows:

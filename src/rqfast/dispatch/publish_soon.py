@@ -222,8 +222,9 @@ class PublishFuture(futures.Future[Any]):
         return False
 
     def cancel(self) -> bool:
-        """Cancel the call. Return False if it is in flight or has its result."""
-        if self.relay.cancel():
+        """Cancel the call. Return False if it is in flight, has its result, or somebody waits for it."""
+        # `asyncio.wait_for` cancels the future that `wrap_future` has wrapped, but means only its wait.
+        if self.waited_since == math.inf and self.relay.cancel():
             self._use_condition(super().cancel)
             self._use_condition(self.set_running_or_notify_cancel)
             self._outgoing.update()

@@ -27,14 +27,17 @@ class WatchedFuture(asyncio.Future[Any]):
 
     Attributes:
         waited_since: the monotonic time since which that is so, or infinity.
+        was_awaited: whether that was ever so.
     """
 
     waited_since = math.inf
+    was_awaited = False
     _waiters = 0
 
     def add_done_callback(self, fn: Callable[[Any], object], /, *, context: Any = None) -> None:
         if is_waiter(fn):
             self._waiters += 1
+            self.was_awaited = True
             self.waited_since = min(self.waited_since, time.monotonic())
         super().add_done_callback(fn, context=context)
 
@@ -49,16 +52,22 @@ class WatchedFuture(asyncio.Future[Any]):
 class SoonFuture(WatchedFuture):
     """The future of a call in the background. It is no `CallFuture`, because callers pass many to `asyncio.wait`."""
 
-    __slots__ = ("group", "made", "outgoing")
+    __slots__ = ("group", "made", "outgoing", "stream")
 
     outgoing: TaskOutgoing
+    stream: Stream
     group: str
     made: int
 
     def cancel(self, msg: Any | None = None) -> bool:
-        if is_cancelled := super().cancel(msg):
+        """Withdraw the call. But after a wait, as in `asyncio.wait_for`, only the wait is meant and the call stays."""
+        if self.done():
+            return False
+        if self.was_awaited:
+            self.outgoing.attach_future(self.stream.find(self.made), self.stream, self.get_loop())
+        else:
             self.outgoing.update_soon()
-        return is_cancelled
+        return super().cancel(msg)
 
     def set_exception(self, exception: Any, /) -> None:
         with suppress(RuntimeError):  # Its loop has ended, so its callbacks cannot run.
@@ -149,13 +158,18 @@ class TaskOutgoing(Outgoing):
         self._waits.add(queued.wait)
         return queued.room
 
-    def _begin(self, call: Operation, stream: Stream, room: asyncio.Future[Any] | None, loop: Any) -> None:
+    def attach_future(self, call: Operation, stream: Stream, loop: asyncio.AbstractEventLoop) -> SoonFuture:
+        """Give a call a new future."""
         future = call.future = SoonFuture(loop=loop)
-        is_publish = type(call) is Publish
-        future.outgoing, future.group, future.made = self, call.group if is_publish else "", call.made  # type: ignore[attr-defined]
+        future.outgoing, future.stream, future.made = self, stream, call.made
+        future.group = call.group if type(call) is Publish else ""
+        return future
+
+    def _begin(self, call: Operation, stream: Stream, room: asyncio.Future[Any] | None, loop: Any) -> None:
+        future = self.attach_future(call, stream, loop)
         stream.add(call)
         if room is not None:
-            room.set_result(future if is_publish else None)
+            room.set_result(future if future.group else None)
 
     def _serve_queued(self) -> None:
         while self._queued and (self.streams.has_room or self._queued[0].room.done()):

@@ -43,6 +43,8 @@ _NOT_APPLIED = (
 # The node disconnected in the handshake, as it does on shutdown.
 _TLS_CUT = (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError)
 REFUSED = "connection refused"
+# A proxy's error page says no more than its title.
+_HTML_TITLE = re.compile(r"<title>([^<]+)</title>", re.IGNORECASE)
 _ERRNO = re.compile(r"\[Errno (\d+)\]")
 _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "UNKNOWN_PROTOCOL", "PACKET_LENGTH_TOO_LONG", "RECORD_LAYER_FAILURE")
 _SCHEMA = ("no such table", "no such column", "no such index", "no such view", "has no column", "no query solution")
@@ -136,6 +138,8 @@ def classify_reply(reply: HttpReply, statements: list[str], lane_table: str) -> 
     if reply.status == 200:
         return _of_body(reply, statements, lane_table)
     text = reply.body[:500].decode("utf-8", "replace").strip()
+    if title := _HTML_TITLE.search(text):
+        text = title[1].removeprefix(f"{reply.status} ")
     if reply.status in (301, 302, 307, 308):
         return SendResult(ReplyKind.NOT_APPLIED, "not the leader", leader=reply.location)
     if reply.status == 401:

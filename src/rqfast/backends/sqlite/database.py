@@ -59,8 +59,8 @@ log: logging.Logger = logging.getLogger("rqfast")
 SYNCHRONOUS = ("OFF", "NORMAL", "FULL", "EXTRA")
 # The bytes of messages in one transaction. It needs up to 25 times as much memory, if Python stores text with emoji.
 MAX_BATCH_SIZE = 2 << 20
-# How long a repeated batch of streams waits for the lock, in seconds. A short wait notices a timeout or Ctrl-C soon.
-RETRY_BUSY_TIMEOUT = 0.1
+# How long a batch of streams waits for a lock at once, in seconds. It is sent again, and Ctrl-C cannot end the wait.
+STREAM_BUSY_TIMEOUT = 0.1
 
 
 def _prepare(synchronous: str, busy_timeout: float, db: sqlite3.Connection) -> None:
@@ -284,7 +284,7 @@ class SqliteDatabase:
             rows: list[Any] = []
             self._sent = batch, program, rows
             try:
-                self._transaction(program.statements(self.clock.now()), rows, self._is_retry(batch))
+                self._transaction(program.statements(self.clock.now()), rows, self._lock_timeouts(batch))
             except sqlite3.Error as error:
                 name = program.names[self._statement_index] if self._statement_index >= 0 else self._phase
                 if attempt == 1 and self._statement_index == 0 and "NOT NULL" in str(error):
@@ -300,9 +300,12 @@ class SqliteDatabase:
             break
         return self._committed(program, rows)
 
-    def _is_retry(self, batch: Batch) -> bool:
-        """Return whether a batch has only calls of streams, which have already waited for the lock."""
-        return 0 < batch.since <= time.monotonic() - self.busy_timeout and batch.stream_calls == batch.rows
+    def _lock_timeouts(self, batch: Batch) -> tuple[float, float] | None:
+        """Return how long a batch of streams waits for its turn, and for SQLite's lock. None means `busy_timeout`."""
+        if batch.stream_calls < batch.rows:
+            return None
+        short = min(self.busy_timeout, STREAM_BUSY_TIMEOUT)
+        return max(short, batch.since + self.busy_timeout - time.monotonic()), short
 
     def _committed(self, program: Program | SingleProgram, rows: list[Any]) -> Reply:
         """Return the reply to a transaction."""
@@ -463,24 +466,24 @@ class SqliteDatabase:
         return self._writer
 
     def _transaction(
-        self, program: list[list[Any]], rows: list[Any] | None = None, is_retry: bool = False
+        self, program: list[list[Any]], rows: list[Any] | None = None, timeouts: tuple[float, float] | None = None
     ) -> list[list[Any]]:
         """Run statements. Add the rows of each to `rows`, and None after the commit."""
         # `run` has checked the connection for the transactions of batches.
         connection = self._connection() if rows is None else self._writer
         self._statement_index, self._phase = -1, "begin"
-        return connection.run(partial(self._write, program, [] if rows is None else rows, is_retry))
+        return connection.run(partial(self._write, program, [] if rows is None else rows, timeouts))
 
     def _write(
-        self, program: list[list[Any]], rows: list[Any], is_retry: bool, db: sqlite3.Connection
+        self, program: list[list[Any]], rows: list[Any], timeouts: tuple[float, float] | None, db: sqlite3.Connection
     ) -> list[list[Any]]:
         # This runs again if a signal handler forks.
         rows.clear()
         lock = self._writer.write_lock()
         try:
-            seconds = min(self.busy_timeout, RETRY_BUSY_TIMEOUT) if is_retry else self.busy_timeout
-            lock.acquire(seconds)
-            self._writer.begin(seconds)
+            for_turn, for_lock = timeouts or (self.busy_timeout, self.busy_timeout)
+            lock.acquire(for_turn)
+            self._writer.begin(for_lock)
             for self._statement_index, statement in enumerate(program):
                 rows.append(list(map(list, db.execute(statement[0], statement[1:]))))
             self._statement_index, self._phase = -1, "commit"
