@@ -39,6 +39,7 @@ COMPOSED: dict[str, set[str]] = {
     "backends/sqlite/database.py": {"synchronous"},  # one of a fixed list
     "sql/user_statements.py": {"name"},  # the text of an error
     "testing/clock.py": {"quote(column)", "quote(inbox.table)"},
+    "backends/sqlite/connection.py": {"int(milliseconds)"},
     "backends/sqlite/backup.py": {"_page_size(db)"},  # an integer
     "sql/definitions.py": {"statements.opening['object_missing']", "needed"},  # our own SQL with quoted names
 }

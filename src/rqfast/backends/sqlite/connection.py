@@ -66,6 +66,12 @@ def _this_process() -> _Process:
     return _processes.get(pid) or _processes.setdefault(pid, _Process(list(_processes.values())))
 
 
+def _set_busy_timeout(db: sqlite3.Connection, milliseconds: float) -> None:
+    # SQLite reads a number of more than 31 bits as 0.
+    milliseconds = min(milliseconds, 2**31 - 1)
+    db.execute(f"PRAGMA busy_timeout={int(milliseconds)}").fetchall()
+
+
 class Connection:
     """A connection that opens when it is needed. Its owner lets one thread use it at a time, and must close it.
 
@@ -137,10 +143,10 @@ class Connection:
             return
         [(before,)] = db.execute("PRAGMA busy_timeout").fetchall()
         try:
-            db.execute(f"PRAGMA busy_timeout={int(busy_timeout * 1000)}").fetchall()
+            _set_busy_timeout(db, busy_timeout * 1000)
             db.execute("BEGIN IMMEDIATE")
         finally:
-            db.execute(f"PRAGMA busy_timeout={before}").fetchall()
+            _set_busy_timeout(db, before)
 
     def roll_back(self) -> None:
         """End the open transaction, if there is one. Call it inside `run`."""
