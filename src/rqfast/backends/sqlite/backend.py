@@ -14,6 +14,7 @@ from ...sql.user_statements import for_sqlite
 from ..base import Backend, ClaimFilter, Query, WorkFound
 from ..clock import QueueClock
 from ..hub.client import HubClient
+from ..hub.connection import MAX_SILENCE
 from .database import MAX_BATCH_SIZE, SqliteDatabase
 from .user_connection import UserConnectionPublisher
 from .write_thread import WriteThread
@@ -44,7 +45,7 @@ class SqliteLane:
         """Run a batch as one transaction. It cannot be interrupted."""
         if self._in_doubt is not None and self._in_doubt[1] is not batch:
             try:
-                await self._decide()
+                await self._decide(batch)
             except Undecided as error:
                 # The earlier request could be applied after this one.
                 raise Unavailable(
@@ -65,26 +66,32 @@ class SqliteLane:
     async def _send_through_hub(self, batch: Batch) -> Reply | None:
         """Return the reply. None means that the batch was not applied and never will be."""
         if self._in_doubt is not None:
-            return await self._decide()
+            return await self._decide(batch)
         if not self._hub.takes(batch):
             return None
         if not self._name:
             await self.open()
         request = self._database.request(batch, self._name, self._number + 1)
         self._in_doubt = request, batch
-        reply, in_doubt = await self._hub.send(request)
+        # The hub has a `busy_timeout` of its own, which may be longer.
+        seconds = max(self._database.busy_timeout, MAX_SILENCE)
+        timer = asyncio.get_running_loop().call_later(seconds, self._hub.stop_waiting, request.lane)
+        try:
+            reply, in_doubt = await self._hub.send(request)
+        finally:
+            timer.cancel()
         if reply is None and in_doubt:
-            return await self._decide()
+            return await self._decide(batch)
         self._in_doubt = None
         self._number += reply is not None
         return reply
 
-    async def _decide(self) -> Reply | None:
-        """Return the reply to the request that is in doubt, or None if it was not applied."""
+    async def _decide(self, waiting: Batch) -> Reply | None:
+        """Return the reply to the request in doubt, or None if it was not applied. Wait as long as this batch may."""
         assert self._in_doubt is not None
         # The number will be used up.
         self._name = ""
-        reply = await self._run(self._database.decide, self._in_doubt[0])
+        reply = await self._run(self._database.decide, self._in_doubt[0], waiting)
         self._in_doubt = None
         return reply
 

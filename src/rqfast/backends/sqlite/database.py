@@ -277,6 +277,7 @@ class SqliteDatabase:
         self._forget_hourly()
         if self.path == ":memory:":
             self._create_other_queues(batch)
+        timeouts = self._lock_timeouts(batch) if batch.stream_calls == batch.rows else None
         for attempt in (1, 2):
             program = batch.single(self._texts, f"{self._lane}s", next(self._singles), self._worker_id) or self.program(
                 batch, self._lane, self._request_number + 1
@@ -284,7 +285,7 @@ class SqliteDatabase:
             rows: list[Any] = []
             self._sent = batch, program, rows
             try:
-                self._transaction(program.statements(self.clock.now()), rows, self._lock_timeouts(batch))
+                self._transaction(program.statements(self.clock.now()), rows, timeouts)
             except sqlite3.Error as error:
                 name = program.names[self._statement_index] if self._statement_index >= 0 else self._phase
                 if attempt == 1 and self._statement_index == 0 and "NOT NULL" in str(error):
@@ -300,12 +301,11 @@ class SqliteDatabase:
             break
         return self._committed(program, rows)
 
-    def _lock_timeouts(self, batch: Batch) -> tuple[float, float] | None:
-        """Return how long a batch of streams waits for its turn, and for SQLite's lock. None means `busy_timeout`."""
-        if batch.stream_calls < batch.rows:
-            return None
+    def _lock_timeouts(self, batch: Batch) -> tuple[float, float]:
+        """Return how long a batch may still wait for its turn, and for SQLite's lock."""
         short = min(self.busy_timeout, STREAM_BUSY_TIMEOUT)
-        return max(short, batch.since + self.busy_timeout - time.monotonic()), short
+        left = max(short, batch.since + self.busy_timeout - time.monotonic())
+        return left, short if batch.stream_calls == batch.rows else left
 
     def _committed(self, program: Program | SingleProgram, rows: list[Any]) -> Reply:
         """Return the reply to a transaction."""
@@ -361,16 +361,17 @@ class SqliteDatabase:
         except sqlite3.Error as error:
             raise self.as_error(error, "lane_open") from error
 
-    def decide(self, request: Request) -> Reply | None:
+    def decide(self, request: Request, waiting: Batch | None = None) -> Reply | None:
         """Return the reply to a request that a hub may have applied. None: it was not applied and never will be.
 
-        An empty request takes its number, unless it was used.
+        An empty request takes its number, unless it was used. It waits for the lock as long as `waiting` may.
 
         Raises:
             Undecided: the database does not answer.
         """
+        empty = merge(self._texts, [Request(request.lane, request.number)]).statements(self.clock.now())
         try:
-            self._transaction(merge(self._texts, [Request(request.lane, request.number)]).statements(self.clock.now()))
+            self._transaction(empty, timeouts=None if waiting is None else self._lock_timeouts(waiting))
             return None
         except sqlite3.IntegrityError:
             # An earlier call of this method may have taken the number.
