@@ -299,6 +299,15 @@ def test_another_message_may_be_in_work_between_the_end_of_a_lease_and_an_extend
     assert history.end().result().passed
 
 
+@pytest.mark.parametrize(("claimed_at", "overlaps"), [(3.2, False), (2.5, True)])
+def test_an_ack_ends_a_lease_while_its_extend_is_under_way(history: History, claimed_at: float, overlaps: bool) -> None:
+    first = filled(history, 2).claim("m1", "w1")
+    history.at(2).call("extend", "w1", took=4.0, settled=[settled(first, DONE)], seconds=5.0)
+    history.at(3).settle("ack", first)
+    history.at(claimed_at).work("m2", "w2")
+    assert ("two" in history.at(7).end().violated()) == overlaps
+
+
 def test_an_ack_in_the_claim_of_the_next(history: History) -> None:
     first = filled(history, 2).claim("m1")
     second = history.claim("m2")

@@ -56,6 +56,7 @@ class ObservedLease:
             before: ignore settlements that began at this time or later.
         """
         end = self.call.begun + round(self.call.seconds * SECOND) - tolerance
+        at_most = NEVER
         for settlement in self.settlements:
             call = settlement.call
             if call.begun >= min(before, end) or settlement.result == REFUSED:
@@ -65,9 +66,10 @@ class ObservedLease:
             extended = call.begun + round(call.seconds * SECOND) - tolerance
             if settlement.result == DONE and call.ended is not None and call.ended > end:
                 # The lease may have lapsed before it was extended. Another worker may have used the group meanwhile.
-                return end
+                # A later settlement can still end it sooner.
+                at_most = end
             if settlement.result == DONE:
-                end = extended
+                end = min(at_most, extended)
             else:
                 end = min(end, extended if settlement.result == UNKNOWN else call.begun)
         return end
