@@ -68,7 +68,8 @@ class Outgoing:
     """
 
     def __init__(self, options: TransportOptions, timeout: float, name: str) -> None:
-        self.streams: Streams = Streams(options.max_in_flight, MAX_BUFFER, options.lost == "warn")
+        self.logs_lost: bool = options.lost == "warn"
+        self.streams: Streams = Streams(options.max_in_flight, MAX_BUFFER, self.logs_lost)
         self.timeout: float = timeout
         self.name: str = name
         self.pid: int = os.getpid()

@@ -52,7 +52,6 @@ class ThreadOutgoing(Outgoing):
         super().__init__(options, timeout, name)
         self.results: deque[DeferredResult] = deque()
         self.on_result: Callable[[], None] | None = None
-        self._logs_lost = options.lost == "warn"
         self._sleepers = Sleepers()
         self._threads = threading.local()
 
@@ -136,7 +135,7 @@ class ThreadOutgoing(Outgoing):
         if relay.error is None:
             relay.future.set_result(relay.value)
             return
-        if self._logs_lost and isinstance(relay.error, LeaseLost):
+        if self.logs_lost and isinstance(relay.error, LeaseLost):
             log.warning("%s", relay.error)
         relay.future.set_exception(relay.error)
 

@@ -122,7 +122,6 @@ class TaskOutgoing(Outgoing):
         self, options: TransportOptions, timeout: float, name: str, launch: Callable[[Operation], None]
     ) -> None:
         super().__init__(options, timeout, name)
-        self.logs_lost: bool = options.lost == "warn"
         self._launch = launch
         self._tasks: WeakKeyDictionary[asyncio.Task[Any], Stream] = WeakKeyDictionary()
         self._queued: deque[Queued] = deque()
