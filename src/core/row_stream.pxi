@@ -10,6 +10,7 @@ cdef class RowStream(Stream):
     Its first failure stops it.
 
     Args:
+        caller: the stream of its thread or task, whose fences stop it too.
         make_operation: converts a row that is not plain, given its position. Raises the error for a bad one.
         encode: the `encode` option.
         max_rows, max_size: the rows and bytes of a chunk, after which `put` returns True.
@@ -47,9 +48,9 @@ cdef class RowStream(Stream):
     # Its rows fail because the program wants that, or because another import stores them.
     cdef bint sets_no_fences
 
-    def __init__(self, Streams streams not None, double timeout, make_operation, encode, Py_ssize_t max_rows,
-                 Py_ssize_t max_size):
-        Stream.__init__(self, streams, timeout)
+    def __init__(self, Stream caller not None, make_operation, encode, Py_ssize_t max_rows, Py_ssize_t max_size):
+        Stream.__init__(self, caller.streams, caller.timeout)
+        self.unseen = caller.unseen
         self.is_background = False
         self.make_operation = make_operation
         self.encode = encode
@@ -102,7 +103,7 @@ cdef class RowStream(Stream):
                 call._fail(OutcomeUnknown("publish_many ended while this message was in flight"))
         self._advance()
         for fence in self.fences:
-            self.streams._lift(fence)
+            self._lift(fence)
         self.on_unsent = None
 
     cdef bint _put(self, object row) except -1:

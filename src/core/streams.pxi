@@ -32,13 +32,17 @@ cdef class Failures:
 
 @cython.final
 cdef class Fence:
-    """A failed message of a group. Messages of the group fail too if they were made after it and before `lifted_at`."""
+    """A failed message of a group. Messages of the group fail too if they were made after it and before `lifted_at`.
+
+    Its `owners` are the streams whose messages have failed. Each keeps it in `unseen` until it has got the error.
+    """
 
     cdef str group
     cdef object error
     cdef long long made
     cdef long long lifted_at
     cdef bint is_background
+    cdef set owners
 
     cdef bint _stops(self, long long made):
         return self.made <= made < self.lifted_at
@@ -69,6 +73,7 @@ cdef class Streams:
         count: how many calls in the background have not ended.
         oldest: none of these calls has a smaller number.
         failures: those of all calls in the background.
+        had_fences: a message in the background has failed at some time.
     """
 
     cdef Py_ssize_t max_count
@@ -80,6 +85,7 @@ cdef class Streams:
     cdef readonly long long oldest
     cdef public Failures failures
     cdef public bint is_closed
+    cdef readonly bint had_fences
     cdef dict fences
     cdef object lifted
     # Calls that wait in the batcher may have to fail.
@@ -110,19 +116,6 @@ cdef class Streams:
             if stream.is_background:
                 self.oldest = min(self.oldest, stream._oldest())
 
-    def lift(self, str group, long long made):
-        """Note that the program has seen the error of the message with this number."""
-        cdef Fence fence = self.fences.get(group)
-        if fence is not None and fence.made <= made:
-            self._lift(fence)
-
-    def lift_all(self):
-        """Note that the program has seen the errors of all calls in the background."""
-        cdef Fence fence
-        for fence in list(self.fences.values()):
-            if fence.is_background:
-                self._lift(fence)
-
     def abort(self, not_sent, in_flight):
         """Fail all calls that have no result, with one of these errors."""
         cdef Stream stream
@@ -144,7 +137,7 @@ cdef class Streams:
         if fence is None or not (fence._stops(call.made) or fence.lifted_at == LLONG_MAX):
             fence = Fence.__new__(Fence)
             fence.group, fence.error, fence.made, fence.lifted_at = call.group, _copy(error), call.made, LLONG_MAX
-            fence.is_background = call.stream.is_background
+            fence.is_background, fence.owners = call.stream.is_background, set()
             self.fences[call.group] = fence
         fence.made = min(fence.made, call.made)
         self.has_news = True
@@ -163,18 +156,23 @@ cdef class Streams:
         # Fail a call that must not be sent, and return whether it was one.
         cdef Publish publish
         cdef Fence fence
+        cdef Stream owner
         if call._is_given_up():
             call._fail(_copy(call.stream.reason))
             return True
-        if not self.fences or call.kind not in (IS_PUBLISH, IS_TRANSACTION):
+        if not (self.fences or self.had_fences) or call.kind not in (IS_PUBLISH, IS_TRANSACTION):
             return False
         for publish in (<Transaction>call).publishes if call.kind == IS_TRANSACTION else (call,):
-            fence = self.fences.get(publish.group)
-            if fence is None or not fence._stops(publish.made):
-                continue
+            fence = None if call.stream is None else call.stream.unseen.get(publish.group)
+            if fence is None or publish.made < fence.made:
+                fence = self.fences.get(publish.group)
+                if fence is None or not fence._stops(publish.made):
+                    continue
             if call.stream is None:
-                # Its caller waits, and gets the error now.
+                # Its caller waits, and gets the error now. It can be any of the owners.
                 self._lift(fence)
+                for owner in fence.owners:
+                    owner._lift(fence)
             elif not call.stream.is_background:
                 (<RowStream>call.stream).fences.add(fence)
             # A worker repeats an ack that is unavailable. After another error, it would run the handler again.
@@ -200,6 +198,8 @@ cdef class Stream:
     cdef public Failures failures
     cdef readonly object reason
     cdef long long given_up_to
+    # The fences that its thread or task does not know of, by group. They stop it even if another one has lifted them.
+    cdef dict unseen
 
     def __init__(self, Streams streams not None, double timeout):
         self.streams = streams
@@ -207,6 +207,7 @@ cdef class Stream:
         self.is_background = True
         self.timeout = timeout
         self.failures = Failures()
+        self.unseen = {}
 
     def __len__(self):
         return self.calls.size()
@@ -216,11 +217,22 @@ cdef class Stream:
         cdef Fence fence
         if self.streams.is_closed:
             raise Closed("this transport was closed")
-        if self.streams.fences and call.kind == IS_PUBLISH:
-            fence = self.streams.fences.get((<Publish>call).group)
-            if fence is not None and fence.lifted_at == LLONG_MAX:
-                self.streams._lift(fence)
+        if (self.streams.fences or self.unseen) and call.kind == IS_PUBLISH:
+            fence = self._lift_group((<Publish>call).group, LLONG_MAX)
+            if fence is not None:
                 raise fence._refusal()
+
+    def lift(self, str group, long long made):
+        """Note that the program has seen the error of its message with this number."""
+        self._lift_group(group, made)
+
+    def lift_all(self):
+        """Note that its thread or task has seen the errors of all calls in the background."""
+        cdef Fence fence
+        self.unseen.clear()
+        for fence in list(self.streams.fences.values()):
+            if fence.is_background:
+                self.streams._lift(fence)
 
     def add(self, Operation call not None):
         """Add a call in the background. It has ended when its future has."""
@@ -254,6 +266,23 @@ cdef class Stream:
         self.reason = error
         self.streams.has_news = True
 
+    cdef int _lift(self, Fence fence) except -1:
+        if self.unseen.get(fence.group) is fence:
+            del self.unseen[fence.group]
+        return self.streams._lift(fence)
+
+    cdef Fence _lift_group(self, str group, long long made):
+        # Lift the fences that stop its next message of a group, if they began up to this number. Return one of them.
+        cdef Fence found = None, fence = self.streams.fences.get(group)
+        if fence is not None and fence.made <= made and fence.lifted_at == LLONG_MAX:
+            self._lift(fence)
+            found = fence
+        fence = self.unseen.get(group)
+        if fence is not None and fence.made <= made:
+            self._lift(fence)
+            found = fence
+        return found
+
     cdef int _add(self, Operation call) except -1:
         PyObject_GC_UnTrack(call)
         call.stream = self
@@ -283,10 +312,15 @@ cdef class Stream:
         return 0
 
     cdef int _on_failure(self, Operation call, object error) except -1:
+        cdef Fence fence
         if self.streams.ignores_lost and isinstance(error, LeaseLost):
             return 0
         self.failures._add(call, error)
         self.streams.failures._add(call, error)
         if call.kind == IS_PUBLISH:
-            self.streams._fence(<Publish>call, error)
+            fence = self.streams._fence(<Publish>call, error)
+            self.streams.had_fences = True
+            if self not in fence.owners:
+                fence.owners.add(self)
+                self.unseen[fence.group] = fence
         return 0

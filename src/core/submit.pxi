@@ -116,7 +116,10 @@ cdef class Submitter:
 
     def publish(self, group_id, event, priority, delay, rank, headers, dedup_id, key):
         """Publish a message. Return a future for its seq."""
-        cdef Publish call = make_simple_publish(group_id, event, priority, delay, rank, headers, dedup_id, key, self.encode)
+        cdef Publish call
+        if self.batcher.streams.had_fences:
+            return None
+        call = make_simple_publish(group_id, event, priority, delay, rank, headers, dedup_id, key, self.encode)
         if call is None:
             return None
         future = self.new_future()

@@ -61,7 +61,7 @@ class Episode:
     # -- producers ------------------------------------------------------------------------------------------
 
     async def soon(self, place):
-        """Publish in the background. The first such producer also flushes now and then."""
+        """Publish in the background. The first such producer also flushes now and then, and gets errors of both."""
         producer, choices, futures = f"{self.number}soon{place}", random.Random(f"{self.seed} {place}"), {}
         for group, event in self.messages(producer, choices):
             if self.is_over:
@@ -71,7 +71,7 @@ class Episode:
                 futures[event] = await self.call("publish_soon", group, event)
             except rqfast.RqfastError as error:
                 self.write("raised", producer, [event], type(error).__name__)
-            if place == 0 and self.fault != "refusal" and choices.random() < 0.05:
+            if place == 0 and choices.random() < (0.5 if self.fault == "refusal" else 0.05):
                 await self.flush(producer)
             await self.sleep(choices.random() * 0.01)
         # One after the other, so that the first one can get the errors of the second.

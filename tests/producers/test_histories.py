@@ -63,26 +63,17 @@ class History:
         return [group for group in called.keys() | self.groups.keys() if called[group] != self.groups[group]]
 
     def gaps(self):
-        """Yield the messages that are stored behind a missing one, although the program had seen no error."""
-        missing, flushing = {}, set()
+        """Yield the messages that are stored behind a missing one, although their producer had seen no error."""
+        missing = {}
         for kind, who, *fields in self.records:
             if kind == "call":
                 group, event = fields
                 if event not in self.seqs:
                     missing.setdefault(group, event)
-                # A flush lifts the fences just before it raises.
-                elif group in missing and not (flushing & self.raising_flushes()):
+                elif group in missing:
                     yield event, missing[group]
-            elif kind == "flush":
-                flushing.add(who)
-            elif kind == "flushed":
-                flushing.discard(who)
-                missing = {} if fields[0] else missing
-            elif kind == "raised" or (kind == "rows" and fields[-1]):
+            elif kind == "raised" or (kind in ("rows", "flushed") and fields[-1]):
                 missing = {group: event for group, event in missing.items() if not group.startswith(f"{who}/")}
-
-    def raising_flushes(self):
-        return {record[1] for record in self.records if record[0] == "flushed" and record[2]}
 
     def flushes(self):
         """Yield the messages that are missing although the next flush of their producer returned."""
@@ -119,7 +110,7 @@ def test_producers_keep_the_rules(site, mode, seed, tmp_path):
 
 # Each takes back a fix, in a file of the package.
 MUTANTS = {
-    "no gap": ("dispatch/outgoing.py", "self.streams.advance()\n", "self.streams.advance(); self.streams.lift_all()\n"),
+    "no gap": ("dispatch/publish_soon.py", "stream.check(call)", "stream.lift_all()"),
     "flush": (
         "dispatch/publish_soon.py",
         "self._threads.stream = self.new_stream()",

@@ -191,19 +191,69 @@ def fail_unseen(site, queue):
     return future
 
 
-@pytest.mark.parametrize("call", ["publish", "publish_soon", "publish_many"])
+PUBLISHES = {
+    "publish": lambda queue, event: queue.publish("g", event),
+    "publish_soon": lambda queue, event: queue.wait_for(queue.publish_soon("g", event)),
+    "publish_many": lambda queue, event: queue.publish_many([("g", event)]),
+    "atomic": lambda queue, event: queue.publish_many([("g", event)], atomic=True),
+    "resume": lambda queue, event: queue.publish_many([("g", event)], resume=str(event)),
+}
+
+
+@pytest.mark.parametrize("call", PUBLISHES)
 def test_the_next_call_for_a_group_reports_its_failure(site, connect, call):
     queue, other = connect(callers=2)
     fail_unseen(site, queue)
     other.publish("h", 1)
-    arguments = [[("g", 1)]] if call == "publish_many" else ["g", 1]
-    with pytest.raises(RqfastError, match=r"an earlier message of group 'g' failed.*poisoned"):
-        getattr(other, call)(*arguments)
-    assert site.events("g") == []
-    other.publish("g", 2)
-    assert site.events("g") == [2]
+    for number, caller in enumerate((other, queue)):
+        with pytest.raises(RqfastError, match=r"an earlier message of group 'g' failed.*poisoned"):
+            PUBLISHES[call](caller, "refused")
+        PUBLISHES[call](caller, number)
+    assert site.events("g") == [0, 1]
     with pytest.raises(StatementError, match="poisoned"):
         queue.flush()
+
+
+@pytest.mark.parametrize("call", PUBLISHES)
+def test_a_producer_does_not_pass_a_message_that_another_flush_gave_up(site, connect, call):
+    producer, other = connect(callers=2)
+    with site.outage():
+        for n in range(2):
+            producer.publish_soon("g", n)
+        with pytest.raises(AWAY):
+            other.flush()
+    with pytest.raises(RqfastError, match="an earlier message of group 'g' failed"):
+        PUBLISHES[call](producer, "refused")
+    for n in range(2):
+        PUBLISHES[call](producer, n)
+    assert site.events("g") == [0, 1]
+
+
+@pytest.mark.parametrize("reads_futures", [False, True])
+def test_a_flush_in_one_place_can_publish_the_failed_messages_again(site, connect, reads_futures):
+    producer, main = connect(callers=2)
+    future = fail_unseen(site, producer)
+    with pytest.raises(StatementError):
+        main.flush()
+    if reads_futures:
+        with pytest.raises(StatementError):
+            main.wait_for(future)
+    (producer if reads_futures else main).publish_soon("g", 1)
+    main.flush()
+    assert site.events("g") == [1]
+
+
+def test_a_call_that_waits_behind_a_failing_message_reports_it_once(site, connect):
+    site.refuse_poison()
+    queue = connect(max_batch=1, timeout=30)
+    with site.outage():
+        queue.publish_soon("g", "poison")
+        waiting = queue.start("publish", "g", "refused")
+        time.sleep(0.1)
+    with pytest.raises(StatementError, match="an earlier message"):
+        waiting.result(60)
+    queue.publish("g", 1)
+    assert site.events("g") == [1]
 
 
 @pytest.mark.parametrize("wait", ["flush", "result"])

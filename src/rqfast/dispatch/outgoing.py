@@ -83,6 +83,17 @@ class Outgoing:
     def new_stream(self) -> Stream:
         return Stream(self.streams, self.timeout)
 
+    def own_stream(self) -> Stream:
+        """Return the stream of this thread or task."""
+        raise NotImplementedError
+
+    def check(self, calls: Iterable[Publish]) -> None:
+        """Raise an error for messages that would pass a failed one, before their caller begins to wait for them."""
+        if self.streams.had_fences and self.pid == os.getpid():
+            stream = self.own_stream()
+            for call in calls:
+                stream.check(call)
+
     @contextmanager
     def waiting(self, wait: Wait) -> Iterator[Wait]:
         """Let a wait time out while the block runs."""
@@ -225,7 +236,7 @@ class Outgoing:
             earlier: the connection's failures when the wait began. Another thread may have reported them meanwhile.
             is_complete: all calls that the caller has waited for have ended.
         """
-        self.streams.lift_all()
+        own.lift_all()
         found = [
             one for one in (_take(own, len(own)), earlier, _take(self.streams, self.streams.count)) if one and one.count
         ]

@@ -251,7 +251,7 @@ class PublishFuture(futures.Future[Any]):
         if self.cancelled():
             raise futures.CancelledError
         if self._exception is not None:
-            self._outgoing.streams.lift(self._group, self._made)
+            self.stream.lift(self._group, self._made)
         return self._exception
 
     def result(self, timeout: float | None = None) -> Any:

@@ -83,7 +83,7 @@ class SoonFuture(WatchedFuture):
 
     def exception(self) -> BaseException | None:
         if (error := super().exception()) is not None:
-            self.outgoing.streams.lift(self.group, self.made)
+            self.stream.lift(self.group, self.made)
         return error
 
     def result(self) -> Any:

@@ -135,6 +135,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
             call = self._operations.publish(
                 group_id, event, priority, delay, rank, headers, dedup_id, key, if_waiting, expires
             )
+            self._outgoing.check((call,))
             if connection is not None:
                 validation.validate_exclusive(with_statements)
                 return sending.follow(self._dispatcher.run(self._dispatcher.publish_on, connection, call))
@@ -243,6 +244,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
 
     def _submit_atomic(self, messages: Iterable[PublishItem], with_statements: Any) -> Future[list[Any]]:
         transaction = self._operations.atomic(messages, with_statements)
+        self._outgoing.check(transaction.publishes)
         return self._dispatcher.submit_all(transaction.publishes, transaction)
 
     async def _publish_atomic_async(

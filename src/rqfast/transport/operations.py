@@ -115,7 +115,7 @@ class OperationFactory:
 
     def row_stream(self, outgoing: Outgoing, add_headers: Callable[[Any], Any] | None) -> _core.RowStream:
         """Return a stream for the items of a `publish_many`."""
-        stream = _core.RowStream(outgoing.streams, outgoing.timeout, self.item, self._encode, self._max_batch, MAX_SIZE)
+        stream = _core.RowStream(outgoing.own_stream(), self.item, self._encode, self._max_batch, MAX_SIZE)
         stream.add_headers = add_headers
         return stream
 

@@ -168,6 +168,7 @@ class Transport(Generic[T], metaclass=TransportType):
             call = self._operations.publish(
                 group_id, event, priority, delay, rank, headers, dedup_id, key, if_waiting, expires
             )
+            self._dispatcher.outgoing.check((call,))
             if connection is not None:
                 validation.validate_exclusive(with_statements)
                 return sending.done(self._dispatcher.publish_on(connection, call))
@@ -302,6 +303,7 @@ class Transport(Generic[T], metaclass=TransportType):
         transaction = self._operations.atomic(messages, with_statements)
         if not transaction.publishes:
             return array("q")
+        self._dispatcher.outgoing.check(transaction.publishes)
         return seqs_or_raise(self._dispatcher.wait(self._submit_all(transaction.publishes, transaction)))
 
     def _row_feed(
