@@ -188,3 +188,14 @@ def test_ctrl_c_ends_a_call_that_waits_for_a_lock(tmp_path):
             queue.publish_many([("g", 1)])
     signal.signal(signal.SIGINT, before)
     assert counts_of(caught.value)[0] == 0
+
+
+@pytest.mark.not_on("hub on file", "dev server", "one node", reason="the core does the same on each")
+def test_a_message_keeps_nothing_of_one_whose_memory_it_uses(site):
+    queue = site.observer
+    queue.publish_many([rqfast.Message("first", n, priority=3, rank=7, delay=60, key="k") for n in range(12_000)])
+    queue.publish_many([("second", n) for n in range(12_000)])
+    found = queue.peek("second", 10_000)
+    assert [message.event for message in found] == list(range(10_000))
+    assert {(message.rank, message.key) for message in found} == {(0, None)}
+    assert queue.claim().group_id == "second"
