@@ -218,15 +218,15 @@ def test_the_next_call_for_a_group_reports_its_failure(site, connect, call):
 def test_a_producer_does_not_pass_a_message_that_another_flush_gave_up(site, connect, call):
     producer, other = connect(callers=2)
     with site.outage():
-        for n in range(2):
-            producer.publish_soon("g", n)
+        futures = {event: producer.publish_soon("g", event) for event in "ab"}
         with pytest.raises(AWAY):
             other.flush()
     with pytest.raises(RqfastError, match="an earlier message of group 'g' failed"):
         PUBLISHES[call](producer, "refused")
     for n in range(2):
         PUBLISHES[call](producer, n)
-    assert site.events("g") == [0, 1]
+    unknown = [event for event, future in futures.items() if isinstance(future.exception(), OutcomeUnknown)]
+    assert site.events("g") in [[*unknown[:stored], 0, 1] for stored in range(3)]
 
 
 @pytest.mark.parametrize("reads_futures", [False, True])
