@@ -85,14 +85,16 @@ def test_failover(benchmark: Any, server: Server, report: Report, rounds: int) -
 @pytest.mark.own_server
 @pytest.mark.timeout(3600)
 @pytest.mark.skipif(not STATUS.exists(), reason="only Linux reports the peak memory in this way")
-def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+@pytest.mark.parametrize("resumes", [False, True], ids=["plain", "resume"])
+def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, resumes: bool) -> None:
     def measure(messages: int) -> list[float]:
-        command = [sys.executable, "-m", "bench.memory", server.url, str(messages), f"rows-{messages}"]
+        command = [sys.executable, "-m", "bench.memory", server.url, str(messages)]
+        command += [f"rows-{messages}"] if resumes else []
         return [int(word) / MIB for word in subprocess.check_output(command).split()]
 
     few, many = sizes.memory // 10, sizes.memory
     (small, few_ids), (large, many_ids) = benchmark.pedantic(lambda: (measure(few), measure(many)), rounds=1)
-    what = f"peak memory of `publish_many` with `resume=`, {many:,} rows"
+    what = f"peak memory of `publish_many`{' with `resume=`' if resumes else ''}, {many:,} rows"
     for title, ours, theirs, goal in (
         (what, large, small, None),
         (f"{what}, without the returned ids", large - many_ids, small - few_ids, 1.1),
