@@ -88,7 +88,7 @@ class Outgoing:
         raise NotImplementedError
 
     def check(self, calls: Iterable[Publish]) -> None:
-        """Raise an error for messages that would pass a failed one, before their caller begins to wait for them."""
+        """Raise if one of these messages would be stored behind a failed one. Call it in their thread or task."""
         if self.streams.had_fences and self.pid == os.getpid():
             stream = self.own_stream()
             for call in calls:
