@@ -121,6 +121,15 @@ def unclaim(queue: Queue, counted: Counted) -> None:
     queue.purge("a/new/0")
 
 
+def many_waiting_claims(queue: Queue, counted: Counted) -> None:
+    """Only an async transport sends this."""
+    inside: Any = queue
+    database = inside._dispatcher._database
+    with counted("ranges"):
+        ranges = f'[["a/","a0"],["a/new/","a/new0"],["{FREE}","{FREE}"],["z","z"]]'
+        database._checked_read("ranges_with_groups", database.statements.queue["ranges_with_groups"], ranges)
+
+
 def _lost_lease(queue: Queue) -> Lease[Any]:
     queue.publish(FREE, 1)
     [lease] = queue.claim_many(group_id=FREE)
@@ -204,6 +213,7 @@ CALLS: dict[str, Calls] = {
     "publishes": publishes,
     "settlements": settlements,
     "unclaim": unclaim,
+    "many waiting claims": many_waiting_claims,
     "stored procedures": stored_procedures,
     "hub": through_a_hub,
 }

@@ -351,12 +351,13 @@ class BlockingSqliteDispatcher:
         """Let a claim use the indexes for its prefix. Create them if it needs them."""
         if call.group_filter is None:
             return
-        if (check := self._indexes.check(call)) and (creation := self.query(check)) is not None:
+        check = self._indexes.check([call])
+        for length, creation in self.query(check).items() if check else ():
             slot = creation.future = ResultSlot()
             self.start([creation])
             try:
                 self.wait(slot)
-                self._indexes.created(call)
+                self._indexes.created(length)
             except RqfastError as error:
                 self._indexes.failed(error)
         self._indexes.choose(call)

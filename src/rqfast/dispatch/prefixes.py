@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import lru_cache, partial
 from typing import Any
 
@@ -29,9 +29,13 @@ INDEX_INTERVAL = 30.0
 MAX_PREFIXES = 10_000
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=MAX_PREFIXES)
 def _length(bounds: str) -> int:
     return len(orjson.loads(bounds)[0])
+
+
+def _bounds(claim: Claim) -> str | None:
+    return None if claim.group_filter is None or claim.group_filter[0] == "list" else claim.group_filter[1]
 
 
 class PrefixIndexes:
@@ -51,36 +55,45 @@ class PrefixIndexes:
 
     def choose(self, claim: Claim) -> None:
         """Let a claim use the index of its prefix, if there is one."""
-        if claim.group_filter is not None and claim.group_filter[0] != "list":
-            bounds = claim.group_filter[1]
+        if bounds := _bounds(claim):
             claim.group_filter = "indexed" if _length(bounds) in self._lengths else "prefix", bounds
 
-    def check(self, claim: Claim) -> Query[Transaction | None] | None:
-        """Return a query if the claim's prefix must be checked now. Its result creates the indexes that are missing.
+    def is_new(self, claim: Claim) -> bool:
+        """Return whether the claim has a prefix that was never checked."""
+        bounds = _bounds(claim)
+        return bounds is not None and _length(bounds) not in self._lengths and bounds not in self._next_check
 
-        After that transaction, call `created` or `failed`.
+    def check(self, claims: Iterable[Claim]) -> Query[dict[int, Transaction]] | None:
+        """Return one query for all prefixes that must be checked now, or None.
+
+        Its result has a transaction for each length whose indexes are missing. After it, call `created` or `failed`.
         """
-        if claim.group_filter is None or claim.group_filter[0] == "list":
+        now = time.monotonic()
+        due = [bounds for claim in claims if (bounds := _bounds(claim)) and self._take_turn(bounds, now)]
+        if not due:
             return None
-        bounds, now = claim.group_filter[1], time.monotonic()
+        statement = [self._statements.queue["prefix_state"], f"[{','.join(due)}]", MIN_GROUPS]
+        return Query(["prefix_state"], [statement], partial(self._creations, due), is_weak=True)
+
+    def _take_turn(self, bounds: str, now: float) -> bool:
         length = _length(bounds)
         key, interval = (length, INDEX_INTERVAL) if length in self._lengths else (bounds, GROWTH_INTERVAL)
         if now < self._next_check.get(key, 0.0):
-            return None
+            return False
         if len(self._next_check) >= MAX_PREFIXES:
             self._next_check.clear()
         self._next_check |= {length: now + INDEX_INTERVAL, key: now + interval}
-        statement = [self._statements.queue["prefix_state"], bounds, MIN_GROUPS]
-        return Query(["prefix_state"], [statement], partial(self._creation, length), is_weak=True)
+        return True
 
-    def _creation(self, length: int, rows: list[Rows]) -> Transaction | None:
-        has_many, listed = rows[0][0]
-        indexes: list[str] = orjson.loads(listed)
+    def _creations(self, checked: list[str], rows: list[Rows]) -> dict[int, Transaction]:
+        large, indexes = map(orjson.loads, rows[0][0])
         stem = self._statements.names["g_prefix"].removesuffix(NUMBER)
         ends = [name.removeprefix(stem) for name in indexes if name.startswith(stem)]
         self._lengths = {int(end) for end in ends if end.isdecimal()}
-        if not has_many or length in self._lengths:
-            return None
+        missing = sorted({_length(checked[position]) for position in large} - self._lengths)
+        return {length: creation for length in missing if (creation := self._creation(length, stem)) is not None}
+
+    def _creation(self, length: int, stem: str) -> Transaction | None:
         if len(self._lengths) >= MAX_LENGTHS:
             if not self._has_warned:
                 self._has_warned = True
@@ -95,10 +108,9 @@ class PrefixIndexes:
         statements["prefix_guard"] = [texts["prefix_guard"], f"{stem}[0-9]*", MAX_LENGTHS]
         return Transaction([], [], [(name, self._prepare(one)) for name, one in statements.items()])
 
-    def created(self, claim: Claim) -> None:
-        """Note that the indexes for the claim's prefix exist now."""
-        assert claim.group_filter is not None
-        self._lengths.add(_length(claim.group_filter[1]))
+    def created(self, length: int) -> None:
+        """Note that the indexes for prefixes of this length exist now."""
+        self._lengths.add(length)
 
     def failed(self, error: RqfastError) -> None:
         """Note that they could not be created. Claims work without them."""

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 import time
+from asyncio import Future
 from contextlib import suppress
 from copy import copy
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
+
+import orjson
 
 from .._core import Claim, Transaction
-from ..backends.base import Backend, ClaimFilter, Query
+from ..backends.base import Backend, ClaimFilter, Query, WorkFound
 from ..call_future import cancel_tasks
 from ..errors import Closed, RqfastError
 from . import notify
@@ -24,6 +28,15 @@ log: logging.Logger = logging.getLogger("rqfast")
 
 # A publish sends at most this many waiting claims. The batcher puts that many in one request.
 MAX_WOKEN_CLAIMS = 100
+
+# A poll for up to this many filters asks for each of them.
+MAX_PLAIN_FILTERS = 8
+
+# How long the first claim of a prefix waits to learn whether it needs an index, in seconds.
+FIRST_CHECK_TIMEOUT = 1.0
+
+# The `wait_until` of a claim that must not even poll again.
+ENDED = -1.0
 
 
 class WaitingClaims:
@@ -39,7 +52,9 @@ class WaitingClaims:
         self._policy = policy
         self._indexes = PrefixIndexes(backend.statements, backend.prepare_statement)
         self._checking: asyncio.Task[None] | None = None
+        self._creating: Future[Any] | None = None
         self._claims: list[Claim] = []
+        self._polled: list[Claim] = []
         self._task: asyncio.Task[None] | None = None
         self._notified: asyncio.Event | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -55,27 +70,47 @@ class WaitingClaims:
             claim.deadline = time.monotonic() + self._dispatcher.timeout
             if claim.group_filter is not None:
                 self._indexes.choose(claim)
-                # A busy worker never polls, and its claim must not fall behind its ack. So it checks in the background.
-                if (self._checking is None or self._checking.done()) and (check := self._indexes.check(claim)):
-                    self._checking = asyncio.ensure_future(self._check_prefix_quietly(claim, check))
+                # A busy worker never polls, so it checks here.
+                self._check_prefixes([claim])
             self._dispatcher.start(claim)
         else:
             self._add(claim)
 
-    async def _check_prefix(self, claim: Claim, check: Query[Transaction | None]) -> None:
-        """Create the indexes for a claim's prefix if it needs them."""
-        await self._dispatcher.opened()
-        creation = await self._backend.query(check)
-        if creation is not None and not self._dispatcher.closed:
-            try:
-                await self._dispatcher.submit(creation, creation)
-                self._indexes.created(claim)
-            except RqfastError as error:
-                self._indexes.failed(error)
+    def end_wait(self, claim: Claim) -> None:
+        """Let a claim return nothing instead of waiting. If it was sent, it still gets what it finds."""
+        claim.wait_until = ENDED
+        if claim in self._claims or claim in self._polled:
+            claim.resolve(claim.empty())
 
-    async def _check_prefix_quietly(self, claim: Claim, check: Query[Transaction | None]) -> None:
-        with suppress(RqfastError):  # The claim itself reports that the database does not answer.
-            await self._check_prefix(claim, check)
+    def _check_prefixes(self, claims: list[Claim]) -> None:
+        """Create the indexes that the prefixes of these claims need, in the background. Claims work without them."""
+        if (self._checking is None or self._checking.done()) and (check := self._indexes.check(claims)):
+            self._checking = asyncio.ensure_future(self._create_indexes(check))
+
+    async def _create_indexes(self, check: Query[dict[int, Transaction]]) -> None:
+        with suppress(RqfastError):  # The claims report that the database does not answer.
+            await self._dispatcher.opened()
+            for length, creation in (await self._backend.query(check)).items():
+                try:
+                    self._creating = self._dispatcher.submit(creation, creation)
+                    await self._creating
+                    self._indexes.created(length)
+                except Closed:
+                    raise
+                except RqfastError as error:
+                    self._indexes.failed(error)
+
+    async def _choose_indexes(self, claims: list[Claim]) -> None:
+        """Let claims use their indexes. Without one, the first claim of a large prefix would take much longer."""
+        has_new = any(map(self._indexes.is_new, claims))
+        self._check_prefixes(claims)
+        if has_new and self._checking is not None:
+            await asyncio.wait((self._checking,), timeout=FIRST_CHECK_TIMEOUT)
+            if self._creating is not None and not self._creating.done():
+                # A claim would have to wait for this write anyway.
+                await asyncio.wait((self._checking,))
+        for claim in claims:
+            self._indexes.choose(claim)
 
     def _add(self, claim: Claim) -> None:
         self._claims.append(claim)
@@ -95,7 +130,7 @@ class WaitingClaims:
         for claim in claims:
             claim.detach_ack()
             more = again or self._policy.may_find_more(claim)
-            if claim.wait_until <= time.monotonic() and not more:
+            if claim.wait_until == ENDED or (claim.wait_until <= time.monotonic() and not more):
                 claim.resolve(claim.empty())
             else:
                 claim.has_polled = not more
@@ -168,37 +203,50 @@ class WaitingClaims:
                 self._add(self._claims.pop())
 
     async def _poll(self) -> None:
-        polled = self._claims
+        polled = self._polled = [claim for claim in self._claims if not claim.is_abandoned]
         self._claims = []
+        if not polled:
+            return
         try:
             await self._dispatcher.opened()
-            for claim in polled:
-                if check := self._indexes.check(claim):
-                    await self._check_prefix(claim, check)
-                self._indexes.choose(claim)
+            await self._choose_indexes(polled)
             filters: list[ClaimFilter] = list(dict.fromkeys((one.min_priority, one.group_filter) for one in polled))
-            found = await self._backend.find_work(filters)
-            if self._dispatcher.timers.need_a_look(found[0][1]):
+            found = await self._find_work(filters)
+            if self._dispatcher.timers.need_a_look(found[filters[0]][1]):
                 # A timer may be due. It may publish a message for these claims, or remove the one that was found.
-                await self._dispatcher.timers.run(at_once=found[0][1] != 0)
-                found = await self._backend.find_work(filters)
+                await self._dispatcher.timers.run(at_once=found[filters[0]][1] != 0)
+                found = await self._find_work(filters)
         except BaseException:
             self._claims = polled + self._claims
             raise
-        next_ready = min((ready for _, ready in found if ready is not None), default=None)
-        self._policy.polled(any(is_work for is_work, _ in found), next_ready)
-        has_work = {one: is_work for one, (is_work, _) in zip(filters, found, strict=True)}
+        finally:
+            self._polled = []
+        next_ready = min((ready for _, ready in found.values() if ready is not None), default=None)
+        has_work = {one for one, (is_work, _) in found.items() if is_work}
+        self._policy.polled(bool(has_work), next_ready)
         now = time.monotonic()
         for claim in polled:
             if claim.is_abandoned:
                 continue
-            if has_work[claim.min_priority, claim.group_filter]:
+            if (claim.min_priority, claim.group_filter) in has_work:
                 self._send(claim, now)
             elif claim.wait_until <= now:
                 claim.resolve(claim.empty())
             else:
                 claim.has_polled = True
                 self._claims.append(claim)
+
+    async def _find_work(self, filters: list[ClaimFilter]) -> dict[ClaimFilter, WorkFound]:
+        """Poll for the first filter, and for all others that may have work.
+
+        The database compiles a long statement for each. So if they are many, a short one first finds those with groups.
+        """
+        if len(filters) > MAX_PLAIN_FILTERS:
+            ranges = orjson.dumps([_range(groups) for _, groups in filters]).decode()
+            statement = [self._backend.statements.queue["ranges_with_groups"], ranges]
+            [rows] = await self._backend.query(Query(["ranges_with_groups"], [statement], list, is_weak=True))
+            filters = [filters[position] for position in {0, *(row[0] for row in rows)}]
+        return dict(zip(filters, await self._backend.find_work(filters), strict=True))
 
     async def _sleep(self) -> None:
         """Wait until the next poll is due, or until this process or a hub reports a message."""
@@ -225,6 +273,14 @@ class WaitingClaims:
         self._fail(Closed("this transport was closed while a claim was waiting"))
         await cancel_tasks(self._task, self._checking)
         self._fail(Closed("this transport was closed while a claim was waiting"))
+
+
+def _range(groups: tuple[str, str] | None) -> tuple[str, str]:
+    """Return two names that include all groups of a filter."""
+    if groups is None:
+        return "", chr(sys.maxunicode) * 2
+    names = orjson.loads(groups[1])
+    return min(names, default=""), max(names, default="")
 
 
 def _share_statement(claim: Claim, other: Claim) -> bool:

@@ -1,5 +1,14 @@
 -- Reads for claims that wait. Each returns whether a claim would find work, when to poll again, and the queue's time.
 
+-- name: ranges_with_groups
+-- parameters: all_bounds
+-- Before a poll for many claims. The positions of the ranges that have any group. Here, `end` is included.
+SELECT j.key FROM json_each(:all_bounds) j WHERE (
+    SELECT 1 FROM {groups} g INDEXED BY {g_key}
+    WHERE g.group_id BETWEEN j.value->>{bounds.first} AND j.value->>{bounds.end}
+    ORDER BY group_id LIMIT 1
+)
+
 -- fragment: now
 -- {look_at} for a statement that reads from {state}. rqlite compiles every poll, and each subquery makes that slower.
 max(:now,t)

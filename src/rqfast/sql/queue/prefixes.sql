@@ -26,11 +26,15 @@ CREATE INDEX IF NOT EXISTS {g_ranked} ON {groups}(substr(group_id,1,#),{line_or_
 WHERE priority<>0 OR waits_for IS NOT NULL
 
 -- name: prefix_state
--- parameters: bounds, many
--- Whether the prefix has at least :many groups, and the names of the indexes on the groups as a JSON list.
+-- parameters: all_bounds, many
+-- Two JSON lists: the positions of the prefixes that have at least :many groups, and the indexes on the groups.
 SELECT
     (
-        SELECT 1 FROM {groups} g INDEXED BY {g_key} WHERE {in_range} ORDER BY group_id LIMIT 1 OFFSET :many-1
+        SELECT json_group_array(j.key) FROM json_each(:all_bounds) j WHERE (
+            SELECT 1 FROM {groups} g INDEXED BY {g_key}
+            WHERE g.group_id>=j.value->>{bounds.first} AND g.group_id<j.value->>{bounds.end}
+            ORDER BY group_id LIMIT 1 OFFSET :many-1
+        )
     ),
     (SELECT json_group_array(name) FROM sqlite_master WHERE type='index' AND tbl_name='{groups_raw}')
 
