@@ -415,7 +415,7 @@ cdef class Batch:
                     rows[-1] += (call.lease._run_id,)
                 groups[call.lease.group_id] = 0
                 request.buries = request.buries or call.op == OP_DEAD
-                request.refunds = request.refunds or call.op == OP_UNCLAIM
+                request.refunds = request.refunds or _is_unused(rows[-1])
                 request.defers = request.defers or call.op == OP_DEFER
             request.others = _json(rows)
         request.settled_groups = groups
@@ -623,6 +623,12 @@ cdef tuple _full_row(Publish call):
     place = None if call.ack is None else call.ack.position
     row = call.group, call.text, call.rank, call.delay, call.headers, call.dedup_id, place, call.key
     return row + (call.if_waiting, call.expires or None) if call.if_waiting or call.expires else row
+
+
+cdef bint _is_unused(object row) except -1:
+    # Whether a settlement returns a message that nobody has seen.
+    argument = row[SETTLE_ARGUMENT]
+    return row[SETTLE_OP] == OP_UNCLAIM or (type(argument) in (tuple, list) and len(argument) == UNSEEN_RETRY)
 
 
 cdef object _copy(object error):

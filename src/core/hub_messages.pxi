@@ -77,7 +77,7 @@ def decode_request(list fields not None):
     request.settled_groups = None if settled is None else {row[0]: 0 for row in settled}
     request.low, request.high = low, high
     request.acks_runs, request.settles_runs, request.buries, request.defers = flags
-    request.refunds = any([row[SETTLE_OP] == OP_UNCLAIM for row in others or ()])
+    request.refunds = any([_is_unused(row) for row in others or ()])
     request.publish_count = len(publishes or ())
     request.priorities = dict(groups or ())
     if any([type(group) is not str for group in (*request.priorities, *(request.settled_groups or ()))]):

@@ -361,6 +361,7 @@ cdef class Settlement(Operation):
     cdef public Claim next_claim
     cdef Py_ssize_t position
     cdef bint out_of_order
+    cdef long long unused_turn
 
     def __cinit__(self):
         self.kind = IS_SETTLE
@@ -396,6 +397,8 @@ cdef class Settlement(Operation):
         return size if self.error is None else size + len(<str>self.error)
 
     cdef object _argument(self):
+        if self.unused_turn:
+            return self.argument, None, 1, self.unused_turn
         if self.uncounted:
             return self.argument, self.error, 1
         return (self.argument, self.error) if self.op == OP_DEAD or self.error is not None else self.argument
@@ -516,13 +519,19 @@ cdef inline void _preload_operations(list calls, Py_ssize_t at) noexcept:
         preload(<PyObject*>(<Publish>call).data)
 
 
-def unclaim(Lease lease not None):
+def unclaim(Lease lease not None, double delay=0.0):
     """Return a settlement that unclaims a lease that nobody has used. Nobody waits for its result.
 
-    With the turn of its claim, it refunds that claim to the rates of its limits. The rest of a run refunds nothing.
+    With the turn of its claim, it refunds that claim to its group and to the rates of its limits. The rest of a run refunds
+    nothing. With a `delay`, the group waits for that many seconds, and the message no longer expires.
     """
-    is_whole_claim = lease._term is None or lease._term.first_seq == lease.seq
-    call = Settlement(lease, OP_UNCLAIM, lease.fence if is_whole_claim else 0)
+    cdef Settlement call
+    turn = lease.fence if lease._term is None or lease._term.first_seq == lease.seq else 0
+    if delay:
+        call = Settlement(lease, OP_PARK, delay, None, True)
+        call.unused_turn = turn
+    else:
+        call = Settlement(lease, OP_UNCLAIM, turn)
     call.deadline = float("inf")
     return call
 

@@ -9,7 +9,8 @@ cpdef enum _Statement:
     # `Program._serve_lines` sends all from M_RUNNING to LEAVING_DO.
     M_RUNNING, OCCUPIED, ROOM, LIMIT_CLAIM_DROP, LIMIT_CLAIM, LIMIT_REFUSE_DROP, LIMIT_REFUSE, LIMIT_FREE_DROP, LIMIT_FREE
     G_LINE, OPENING, OPENING_DO, LEAVING, LEAVING_DO
-    LINE_PICK, LINE_GATHER, LINE_OPEN, LINE_CLOSE, ASK_PASSED, ASK_LIST, ASK_PREFIX, ASK_INDEXED, ASK_END, LIMIT_REFUND
+    LINE_PICK, LINE_GATHER, LINE_OPEN, LINE_CLOSE, ASK_PASSED, ASK_LIST, ASK_PREFIX, ASK_INDEXED, ASK_END
+    LIMIT_REFUND, TURN_REFUND
     CLAIM_ANY, CLAIM_1, CLAIM_2, CLAIM_3, CLAIM_4, CLAIM_HEADS, CLAIM_READ, TIDY, TIDY_HIGH
     OUTCOME, OUTCOME_HIGH, OUTCOME_AGAIN
     RUN_CLAIM, RUN_READ, RUN_ACKS, RUN_ACK_VERDICT, RUN_SETTLE_VERDICT, RUN_REST, RUN_EXTEND
@@ -55,7 +56,7 @@ cdef class StatementTexts:
     # How many more requests with claims serve the lines.
     cdef int line_requests
     # True if the last of them succeeded, so that the database has the objects of sql/queue/lines.sql.
-    cdef bint has_line_objects
+    cdef readonly bint has_line_objects
     cdef int quiet_replies
     # How many more publishes may leave out `outcome`, and until when (stored.pxi).
     cdef int outcomes_to_skip
@@ -206,6 +207,7 @@ cdef class Program:
                 self._add(RUN_REST, [rows, self.lane])
             if refunds:
                 self._add(LIMIT_REFUND, [rows, self.lane])
+                self._add(TURN_REFUND, [rows, self.lane])
             if buries:
                 self._add(DEAD_INSERT, [rows, self.lane])
                 self._add(DEAD_DELETE, [rows, self.lane])

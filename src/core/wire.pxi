@@ -50,8 +50,8 @@ ROWS = {
     "ack": ("seq", "token", "group", "turn"),
     # `Batch._add_settlements`. The argument is a number of seconds, a turn (`unclaim`), or one of the next two rows.
     "settle": ("seq", "token", "group", "op", "argument", "turn"),
-    # `Settlement._argument`
-    "retry": ("seconds", "error", "uncounted"),
+    # `Settlement._argument`. Only a message that is parked unseen has the turn of its claim.
+    "retry": ("seconds", "error", "uncounted", "turn"),
     "dead_letter": ("reason", "error"),
     # `Program._begin`
     "request": ("lane", "number", "messages_before"),
@@ -60,6 +60,8 @@ ROWS = {
 }
 
 cdef Py_ssize_t SETTLE_OP = ROWS["settle"].index("op")
+cdef Py_ssize_t SETTLE_ARGUMENT = ROWS["settle"].index("argument")
+cdef Py_ssize_t UNSEEN_RETRY = len(ROWS["retry"])
 cdef Py_ssize_t DEDUP_ID = ROWS["publish"].index("dedup_id")
 cdef Py_ssize_t TIED_ACK = ROWS["publish"].index("ack")
 cdef Py_ssize_t IF_WAITING = ROWS["publish"].index("if_waiting")

@@ -53,6 +53,16 @@ def test_closing_returns_what_waits(q: Queue) -> None:
     assert [(lease.event, lease.attempts) for lease in other.claim_many(limit=9)] == [(n, 1) for n in range(1, 8)]
 
 
+def test_groups_that_were_returned_unused_keep_their_turn(q: Queue) -> None:
+    view, other = q.open(**AHEAD), q.open()
+    view.publish_many([(f"g{n}", n) for n in range(30)])
+    first = view.claim()
+    assert first is not None
+    view.nack(first)
+    view.close()
+    assert [other.claim_many(limit=1)[0].event for _ in range(30)] == [*range(1, 30), 0]
+
+
 def test_leases_return_when_half_of_their_time_is_over(q: Queue) -> None:
     """The caller needs the other half for its work."""
     view, other = q.open(**AHEAD), q.open()

@@ -249,7 +249,9 @@ def test_a_slot_whose_task_was_cancelled_by_other_code_continues(
 
         @worker.subscriber(group="crm", on_error=on_error)
         async def handle(number: int) -> None:
-            [task] = [one for one in asyncio.all_tasks() if one.get_name() == "rqfast: handle"]
+            # A slot ends with its handler. The claim loop settles, and is all that an idle worker has.
+            name = "rqfast: handle" if moment == "on_error" else "rqfast: claims of handle"
+            [task] = [one for one in asyncio.all_tasks() if one.get_name() == name]
             tasks.append(task)
             if len(tasks) == 1 and moment == "settling":
                 own = asyncio.current_task()

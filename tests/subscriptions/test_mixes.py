@@ -147,19 +147,23 @@ async def leave_steps_open(*_):
 # What each mutant replaces, and the rule that must notice it.
 MUTANTS = {
     "an attempt ends before its steps": (
-        "attempt.Attempt._end_steps",
+        "worker.attempt.Attempt._end_steps",
         leave_steps_open,
         a_step_that_succeeds_runs_once,
     ),
-    "failures are retried at once": ("failures.default_delay", lambda _: 0.0, nothing_spins),
-    "claimed messages do not expire": ("sources.has_expired", lambda _: False, no_handler_gets_an_expired_message),
+    "failures are retried at once": ("worker.failures.default_delay", lambda _: 0.0, nothing_spins),
+    "claimed messages do not expire": (
+        "dispatch.holding.has_expired",
+        lambda _: False,
+        no_handler_gets_an_expired_message,
+    ),
 }
 
 
 @pytest.mark.parametrize("mutant", MUTANTS)
 def test_the_rules_notice_a_fault(mutant, monkeypatch):
     name, replacement, rule = MUTANTS[mutant]
-    monkeypatch.setattr(f"rqfast.worker.{name}", replacement)
+    monkeypatch.setattr(f"rqfast.{name}", replacement)
     with pytest.raises(AssertionError) as failure:
         check(SEEDS, [rule])
     assert failure.traceback[-1].name == rule.__name__

@@ -95,7 +95,11 @@ def with_hands(transport: SqliteTransport[Order]) -> None:
 # -- workers
 
 worker = Worker("queue.db", concurrency="ten")  # error: arg-type
+worker = Worker("queue.db", max_poll="fast")  # error: arg-type
 worker = Worker("queue.db")
+worker.subscriber(max_attempts="5")  # error: arg-type
+worker.subscriber(max_atempts=5)  # error: call-arg
+worker.every("0 2 * * *", prefix="a")  # error: call-arg
 
 
 @worker.subscriber(group="a")  # error: type-var

@@ -7,7 +7,7 @@ import logging
 import pytest
 
 from rqfast import Unavailable
-from rqfast.worker.consumer import LOG_INTERVAL, OutageLog
+from rqfast.worker.outages import LOG_INTERVAL, OutageLog
 
 
 def test_an_outage_is_logged_from_time_to_time(caplog: pytest.LogCaptureFixture) -> None:

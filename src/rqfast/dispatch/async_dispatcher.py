@@ -303,7 +303,11 @@ class Dispatcher:
 
     async def _query(self, query: Query[R]) -> R:
         await self.opened()
-        return await self._backend.query(query)
+        try:
+            return await self._backend.query(query)
+        except Unavailable:
+            self._deadlines.failed_at = time.monotonic()
+            raise
 
     async def read_weak(self, names: list[str], statements: list[list[Any]]) -> list[Rows]:
         """Read rows that may be slightly out of date."""
@@ -430,6 +434,7 @@ class Dispatcher:
                     summary = self._backend.resolve(batch, reply)
                 self._after_commit(batch, summary)
         except Unavailable as error:
+            self._deadlines.failed_at = time.monotonic()
             self.outgoing.keep_waiting(self._batcher, batch, error, error)
             if must_pause := batch.has_callers:
                 self._batcher.put_back(batch)
@@ -579,6 +584,10 @@ class Dispatcher:
         ]
 
     # -- time-outs ------------------------------------------------------------------------------------------
+
+    def has_failed_since(self, moment: float) -> bool:
+        """Return whether a call has failed since this monotonic time, because the database did not answer."""
+        return self._deadlines.failed_at >= moment
 
     def set_call_deadline(self, claim: Any) -> float:
         """Set `claim.call_deadline` if it is not set yet, and return it.

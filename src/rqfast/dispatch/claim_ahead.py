@@ -12,12 +12,12 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
 
-from .._core import Claim, Lease, ResultSlot, has_expired, unclaim
+from .._core import Claim, Lease, ResultSlot, unclaim
 from ..backends.base import Query
 from ..call_future import cancel_tasks
 from ..errors import Closed, RqfastError
 from ..sql import Statements
-from .passed_over import PassedOver
+from .holding import HoldPolicy, KnownLimits, PassedOver
 
 if TYPE_CHECKING:
     from .async_dispatcher import Dispatcher
@@ -25,12 +25,6 @@ if TYPE_CHECKING:
 
 # How often the leases that wait are checked, in seconds.
 CHECK_INTERVAL = 0.1
-
-# How long a claimed message may wait under a rate, or while the queue is paused, in seconds.
-MAX_URGENT_WAIT = 0.1
-
-# How often the rates and the pause are read while leases wait, in seconds.
-READ_INTERVAL = 0.5
 
 # The worker, visibility, min_priority and group filter of a claim.
 Arguments = tuple[str, float, int, tuple[str, str] | None]
@@ -43,11 +37,6 @@ def _arguments(claim: Claim) -> Arguments:
     return claim.worker, claim.visibility, claim.min_priority, claim.group_filter
 
 
-def _is_old(lease: Lease[Any], arguments: Arguments) -> bool:
-    """Whether less than half of a lease is left. Then younger ones go back too, so that they cannot overtake it."""
-    return lease.remaining() < arguments[1] / 2
-
-
 def _new_claim(arguments: Arguments, limit: int) -> Claim:
     worker, visibility, min_priority, groups = arguments
     claim = Claim(worker, visibility, min_priority, limit, True, False, groups)
@@ -55,26 +44,14 @@ def _new_claim(arguments: Arguments, limit: int) -> Claim:
     return claim
 
 
-def urgent_prefixes_query(statements: Statements) -> Query[tuple[str, ...]]:
-    """Return the query for the groups whose messages must start soon after their claim, or go back."""
-    statement = [statements.operate["urgent_prefixes"]]
-    return Query(["urgent_prefixes"], [statement], lambda rows: tuple(row[0] for row in rows[0]), is_weak=True)
-
-
 class HeldLeases:
-    """Leases that wait for calls of `claim` with the same arguments. Any thread may use it, without a lock.
-
-    Attributes:
-        urgent_prefixes: the groups whose leases must be taken soon after their claim, or go back.
-    """
+    """Leases that wait for calls of `claim` with the same arguments. Any thread may use it, without a lock."""
 
     def __init__(self, unclaim: Callable[[Lease[Any]], None], statements: Statements) -> None:
         self._start_unclaim = unclaim
         self._passed_over = PassedOver()
-        self._statements = statements
+        self._limits = KnownLimits(statements)
         self._leases: dict[Arguments, deque[Held]] = {}
-        self.urgent_prefixes: tuple[str, ...] = ()
-        self._next_read = 0.0
 
     def __bool__(self) -> bool:
         return bool(self._leases)
@@ -101,11 +78,13 @@ class HeldLeases:
             except IndexError:
                 # Another thread took the last one.
                 return None
-            if not self._is_stale(lease, since, arguments):
+            policy = self._policy(arguments)
+            if not policy.must_return(lease, time.monotonic() - since):
                 self._passed_over.remove(lease)
                 return lease
             self._unclaim(lease)
-            if _is_old(lease, arguments):
+            if policy.is_old(lease):
+                # Younger ones go back too, so that they cannot overtake it.
                 self._return(leases)
         return None
 
@@ -122,28 +101,23 @@ class HeldLeases:
         self._passed_over.add(lease)
         self._start_unclaim(lease)
 
-    def _is_stale(self, lease: Lease[Any], since: float, arguments: Arguments) -> bool:
-        """Whether the lease must go back. The caller needs at least half of it for its work."""
-        if _is_old(lease, arguments) or has_expired(lease):
-            return True
-        urgent = self.urgent_prefixes
-        return bool(urgent) and time.monotonic() - since > MAX_URGENT_WAIT and lease.group_id.startswith(urgent)
+    def _policy(self, arguments: Arguments) -> HoldPolicy:
+        """The caller needs at least half of the lease for its work."""
+        return HoldPolicy(self._limits, min_remaining=arguments[1] / 2)
 
-    def due_read(self) -> Query[tuple[str, ...]] | None:
-        """Return the query for `urgent_prefixes` if it is time to run it."""
-        if not self._leases or time.monotonic() < self._next_read:
-            return None
-        self._next_read = time.monotonic() + READ_INTERVAL
-        return urgent_prefixes_query(self._statements)
+    def due_read(self) -> Query[None] | None:
+        """Return the query for the limits if it is time to run it."""
+        return self._limits.due_read() if self._leases else None
 
     def return_stale(self) -> None:
         """Unclaim the leases that nobody took in time."""
         for arguments, leases in self._leases.copy().items():
+            policy, now = self._policy(arguments), time.monotonic()
             for lease, since in leases.copy():
-                if _is_old(lease, arguments):
+                if policy.is_old(lease):
                     self._return(leases)
                     break
-                if self._is_stale(lease, since, arguments):
+                if policy.must_return(lease, now - since):
                     with suppress(ValueError):  # Another thread took it.
                         leases.remove((lease, since))
                         self._unclaim(lease)
@@ -217,9 +191,9 @@ class ClaimAhead:
             self._reading = asyncio.ensure_future(self._read(query))
         self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL, self._check) if self._held else None
 
-    async def _read(self, query: Query[tuple[str, ...]]) -> None:
+    async def _read(self, query: Query[None]) -> None:
         with suppress(RqfastError):  # The claims report that the database does not answer.
-            self._held.urgent_prefixes = await self._dispatcher.query(query)
+            await self._dispatcher.query(query)
 
     def _unclaim_soon(self, lease: Lease[Any]) -> None:
         self._to_unclaim.append(lease)
@@ -286,7 +260,7 @@ class BlockingClaimAhead:
         while not self.is_closed:
             if query := self._held.due_read():
                 with suppress(RqfastError):  # The claims report that the database does not answer.
-                    self._held.urgent_prefixes = self._dispatcher.query_for_claim_ahead(query)
+                    self._dispatcher.query_for_claim_ahead(query)
             self._held.return_stale()
             # Set this before the test, so that leases that arrive meanwhile are not missed.
             self._is_idle = True

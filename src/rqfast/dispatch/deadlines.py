@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from copy import copy
 
 from .._core import Batch, Batcher
@@ -19,6 +20,9 @@ class Deadlines:
 
     Args:
         in_flight: the batch and the task of each busy lane.
+
+    Attributes:
+        failed_at: the monotonic time at which a call last failed because the database did not answer.
     """
 
     def __init__(
@@ -33,6 +37,7 @@ class Deadlines:
         self._outgoing = outgoing
         self._in_flight = in_flight
         self._timeout = backend.timeout
+        self.failed_at: float = -math.inf
 
     def postpone(self, seconds: float) -> None:
         """Do not count the time for which the loop was blocked."""
@@ -46,6 +51,7 @@ class Deadlines:
         deadline = now + self._timeout
         since = min([now, self._outgoing.stalled_since, *(batch.since for batch, _ in self._in_flight.values())])
         if since + self._timeout <= now:
+            self.failed_at = now
             self._outgoing.on_outage(self.not_sent_error())
         for number, (batch, _task) in self._in_flight.items():
             lane, grace = self._backend.lanes[number], batch.since + self._timeout
@@ -55,10 +61,12 @@ class Deadlines:
             # can wait for hours, so they go into a new request.
             can_stop = is_over or batch.stream_calls > 0
             error = self._timeout_error(lane.may_be_applied or not can_stop, lane.last_error)
-            if (batch.expire(now, error, grace) and can_stop) or is_over:
+            if has_expired := batch.expire(now, error, grace):
+                self.failed_at = now
+            if (has_expired and can_stop) or is_over:
                 lane.stop_waiting()
         if expired := self._batcher.expire(now, deadline, since + self._timeout):
-            error = self.not_sent_error()
+            self.failed_at, error = now, self.not_sent_error()
             for operation in expired:
                 operation.reject_caller(copy(error))
 

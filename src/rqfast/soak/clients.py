@@ -29,7 +29,7 @@ from .bulk import run_bulk_producers
 from .faults import SkewedClock
 from .forks import Forks
 from .journal import DONE, LOST, REFUSED, Journal, RunFolder
-from .plan import CLAIM_PREFIXES, LIMITED_PREFIX, LIMITED_SHARE, SUBSCRIBER_PREFIXES, Plan
+from .plan import CLAIM_PREFIXES, DEFAULT_SUBSCRIBER_PREFIXES, LIMITED_PREFIX, LIMITED_SHARE, SUBSCRIBER_PREFIXES, Plan
 from .recorder import Item, RecordedTransport, Recorder
 
 log: logging.Logger = logging.getLogger("rqfast.soak")
@@ -349,12 +349,14 @@ class Subscriber(_Client):
             return
         async with transport:
             journal.write({"event": "ready"})
-            prefix = self._choose(SUBSCRIBER_PREFIXES)
+            name = self._job.who
+            has_defaults = int(name.removeprefix("s")) % 3 == 0
+            prefix = self._choose(DEFAULT_SUBSCRIBER_PREFIXES if has_defaults else SUBSCRIBER_PREFIXES)
             RecordedTransport(transport, journal, prefix)
             plan = self._plan
-            concurrency = max(1, min(plan.batch // 2, plan.groups // 8))  # Leave most groups to the workers.
-            name = self._job.who
-            worker = SubscriptionWorker(transport, name=name, concurrency=concurrency, visibility=plan.visibility)
+            worker = SubscriptionWorker(transport, name=name, visibility=plan.visibility)
+            if not has_defaults:
+                worker.concurrency = max(1, min(plan.batch // 2, plan.groups // 8))  # Leave most groups to the workers.
             worker.subscriber(prefix=prefix or None)(self._handle)
             serving = asyncio.ensure_future(worker.serve())
             forks = Forks(plan.fork_every)

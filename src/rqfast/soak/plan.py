@@ -25,6 +25,8 @@ RUNNING_LIMITS = {LIMITED_PREFIX: MAX_RUNNING, "g1": 200}
 # The prefixes of claims, with weights. They are wider than a limit, the same, narrower, and outside of all limits.
 CLAIM_PREFIXES = {"": 24, "g": 6, "g1": 4, "g7": 1, "g12": 2, "g71": 1, "g2": 2}
 SUBSCRIBER_PREFIXES = {"": 1, "g": 1, "g1": 1}
+# Every third subscriber has the default concurrency. It claims far ahead only if few of its groups have a limit.
+DEFAULT_SUBSCRIBER_PREFIXES = {"": 1, "g2": 2}
 
 
 @dataclass(frozen=True, slots=True)

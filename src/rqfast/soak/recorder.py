@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from .._core import ClaimFuture, Lease
+from .._core import Claim, ClaimFuture, Lease
 from ..errors import LeaseLost, OutcomeUnknown, PublishIncomplete, RqfastError, Unavailable
 from ..messages import Message, Stats, StoredMessage
 from ..transport.aio import AsyncTransport
@@ -135,10 +135,10 @@ class RecordedTransport:
     def _replace_methods(self, transport: AsyncTransport[Any]) -> None:
         api = transport.worker_api
         replacements: list[tuple[Any, Callable[..., Any], tuple[str, ...]]] = [
-            (transport, self._claim, ("claim", "claim_many")),
             (transport, self._settle, ("ack", "defer", "extend_many")),
             (api, self._settle, ("nack", "dead_letter", "unclaim_unused")),
-            (api, self._claim_among, ("claim_among",)),
+            (api, self._ack_all, ("ack_all",)),
+            (api, self._claim, ("claim",)),
             (api, self._clone, ("clone",)),
         ]
         for target, replacement, names in replacements:
@@ -150,19 +150,24 @@ class RecordedTransport:
         self._replace_methods(second)
         return second
 
-    def _claim(
-        self, name: str, claim: Callable[..., asyncio.Future[Any]], *args: Any, **options: Any
-    ) -> asyncio.Future[Any]:
-        _worker, visibility, limit, *_ = args
-        call = self._journal.begin(name, seconds=visibility, limit=limit if name == "claim_many" else 1)
-        return self._watch(call, claim(*args, **options))
+    def _claim(self, _name: str, run: Callable[..., asyncio.Future[Any]], claim: Claim, **options: Any) -> Any:
+        call = self._journal.begin("claim_many", seconds=claim.visibility, limit=claim.limit, prefix=self._prefix)
+        return self._watch(call, run(claim, **options))
 
-    def _claim_among(
-        self, _name: str, claim: Callable[..., asyncio.Future[Any]], *args: Any, **options: Any
-    ) -> asyncio.Future[Any]:
-        _groups, _worker, visibility, limit, *_ = args
-        call = self._journal.begin("claim_many", seconds=visibility, limit=limit, prefix=self._prefix)
-        return self._watch(call, claim(*args, **options))
+    def _ack_all(self, _name: str, ack: Callable[..., asyncio.Future[Any]], leases: list[Lease[Any]]) -> Any:
+        self._end_claims()
+        call = self._journal.begin("ack_many", settled=_settled(leases))
+
+        def end(done: asyncio.Future[Any]) -> None:
+            errors = [asyncio.CancelledError()] * len(leases) if done.cancelled() else done.result()
+            results = [one._replace(result=_result(error)) for one, error in zip(call.settled, errors, strict=True)]
+            add_result(call, None, next((one for one in errors if one and not isinstance(one, LeaseLost)), None))
+            call.settled = results
+            self._journal.write(call)
+
+        future = ack(leases)
+        future.add_done_callback(end)
+        return future
 
     def _watch(self, call: Call, future: asyncio.Future[Any]) -> asyncio.Future[Any]:
         self._claims[call.n] = call, future

@@ -310,7 +310,7 @@ CREATE INDEX {g_wait} ON {groups}(waits_for,priority DESC,turn) WHERE waits_for 
 
 -- name: messages_retried
 -- since: 4.1
--- The last attempt that ended with a retry. If a later one has left no such trace, its process may have crashed.
+-- The last attempt that ended with a counted retry. NULL is the same as 0. Each later attempt was interrupted.
 ALTER TABLE {messages} ADD COLUMN retried INT
 
 -- name: groups_asked
@@ -372,6 +372,15 @@ CREATE TABLE {imports}(
 -- name: i_used
 -- since: 4.2
 CREATE INDEX {i_used} ON {imports}(used_at)
+
+-- name: trials
+-- since: 4.3
+-- Last attempts that run alone in their process, so that a crash is their own (operate/suspects.sql).
+CREATE TABLE {trials}(attempt TEXT PRIMARY KEY, at REAL NOT NULL) WITHOUT ROWID
+
+-- name: t_at
+-- since: 4.3
+CREATE INDEX {t_at} ON {trials}(at)
 
 -- fragment: really_claimable
 -- Group g can be claimed now. Its ready_at does not prove that, because it may be too early.
@@ -485,6 +494,7 @@ CREATE VIEW IF NOT EXISTS {offered}({fields()},due,lifetime,if_waiting,dedup_id)
 
 -- name: offered_do
 -- since: 4.1
+-- changed: 4.3
 -- Publishes one message, see queue/if_waiting.sql.
 CREATE TRIGGER IF NOT EXISTS {offered_do} INSTEAD OF INSERT ON {offered} BEGIN
     {find_waiting};

@@ -394,6 +394,12 @@ WHERE {in_page(p.id)} ORDER BY p.id LIMIT :rows
 SELECT p.name, p.* FROM {imports} p
 WHERE {in_page(p.name)} ORDER BY p.name LIMIT :rows
 
+-- name: page_trials
+-- parameters: start, skip, rows
+-- key: text
+SELECT p.attempt, p.* FROM {trials} p
+WHERE {in_page(p.attempt)} ORDER BY p.attempt LIMIT :rows
+
 -- name: page_limits
 -- parameters: start, skip, rows
 -- key: text

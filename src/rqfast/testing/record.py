@@ -80,7 +80,7 @@ class DeliveryLog(Hooks):
         found = self._running.pop((event.subscription, event.seq), None)
         if found is not None:
             handled, context = found
-            handled.outcome = context._running.asleep or event.error or handled.outcome
+            handled.outcome = context._call.steps.asleep or event.error or handled.outcome
 
     def settled(self, event: Event) -> None:
         """See `Hooks.settled`."""
@@ -106,6 +106,8 @@ class DeliveryLog(Hooks):
 
         wrapped = copy(subscription)
         wrapped.handler = call
+        # What a test sees must not depend on how long its handlers take.
+        wrapped._adapts = False
         wrapped.signature = signature._replace(takes_context=True)
         return wrapped
 
@@ -162,7 +164,8 @@ class DeliveryLog(Hooks):
             return "it was not delivered"
         last = tries[-1]
         if last.outcome is None:
-            return f"{last.subscription!r} is still handling it (attempt {last.attempt})"
+            before = f", and the outcome before was {tries[-2].outcome!r}" if tries[1:] else ""
+            return f"{last.subscription!r} is still handling it (attempt {last.attempt}){before}"
         return f"{last.subscription!r} got it {len(tries)} times, and the last outcome was {last.outcome!r}"
 
     def clock_moved(self) -> None:

@@ -288,7 +288,7 @@ class TestWorker(Deliveries):
     # -- what is left to do --------------------------------------------------------------------------------
 
     def _active(self) -> list[Delivery]:
-        return [delivery for consumer in self._run.consumers for delivery in consumer.active]
+        return [delivery for consumer in self._run.consumers for delivery in consumer.active.copy()]
 
     async def _groups(self) -> list[GroupInfo]:
         """Return the groups that a subscription serves and that are not paused."""

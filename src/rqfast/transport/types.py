@@ -19,10 +19,9 @@ else:
     T, D = TypeVar("T"), TypeVar("D")
 
 
-class ConnectOptions(TypedDict, total=False):
+class BackendOptions(TypedDict, total=False):
     """Options of all backends. Opening rejects those that the backend lacks."""
 
-    queue: str | None
     prefix: str | None
     create: bool
     encode: Callable[[Any], str | bytes] | None
@@ -44,3 +43,15 @@ class ConnectOptions(TypedDict, total=False):
     discover: bool
     synchronous: str
     busy_timeout: float | timedelta
+
+
+class ConnectOptions(BackendOptions, total=False):
+    """The options of `connect`, except for those that its overloads name."""
+
+    queue: str | None
+
+
+class WorkerOptions(BackendOptions, total=False):
+    """The options that `Worker` passes to its transport."""
+
+    decode: Callable[[str], Any] | None

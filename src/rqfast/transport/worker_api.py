@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from .. import validation
 from .._core import (
+    ACK,
     DEAD,
     NACK,
     PARK,
@@ -22,7 +23,7 @@ from .._core import (
     Transaction,
     unclaim,
 )
-from ..backends.base import ReadFunction
+from ..backends.base import Query, ReadFunction
 from ..messages import PublishItem
 from ..schedules import Rule
 from ..sql import Statements
@@ -42,6 +43,11 @@ class WorkerApi:
         now: returns the queue's time, in seconds since 1970.
         call_soon: runs a function on the transport's event loop, from any thread.
         read: reads rows that may be slightly out of date, given names and statements.
+        query: runs a query that has no result of its own.
+        end_wait: lets a claim return nothing instead of waiting.
+        unclaim_soon: unclaims leases in the background.
+        has_failed_since: returns whether a call has met an outage since a monotonic time.
+        has_own_decoder: whether the user has passed `decode=`.
         max_poll: the option of that name, in seconds.
         decode: turns the stored text of an event into the event.
         encode_step: turns the result of a step into JSON, given its name.
@@ -61,6 +67,11 @@ class WorkerApi:
         self.now: Callable[[], float] = backend.now
         self.call_soon: Callable[[Callable[[], object]], None] = dispatcher.call_soon
         self.read: ReadFunction = dispatcher.read_weak
+        self.query: Callable[[Query[None]], Awaitable[None]] = dispatcher.query
+        self.end_wait: Callable[[Claim], None] = dispatcher.waiting_claims.end_wait
+        self.unclaim_soon: Callable[[list[Lease[Any]]], None] = dispatcher.unclaim_soon
+        self.has_failed_since: Callable[[float], bool] = dispatcher.has_failed_since
+        self.has_own_decoder: bool = transport._options.decode is not None
         self.max_poll: float = transport._options.max_poll
         self.decode: Callable[[Any], Any] = transport._options.decoder
         self.encode_step: Callable[[str, Any], str] = self._operations.encode_step
@@ -89,27 +100,14 @@ class WorkerApi:
 
     # -- the queue ----------------------------------------------------------------------------------------
 
-    def claim_among(
-        self,
-        only: tuple[str, str] | None,
-        worker_id: str,
-        visibility: float,
-        limit: int,
-        min_priority: int,
-        *,
-        run: bool = False,
-        waits: bool,
-    ) -> ClaimFuture:
-        """Claim the first messages of up to `limit` groups, and return a list.
-
-        Args:
-            only: the groups that may be taken (see `GroupFilter`). None means all.
-            run: claim up to `limit` consecutive messages of one group instead.
-            waits: wait for a message for as long as it takes.
-        """
-        claim = Claim(worker_id, visibility, min_priority, limit, True, run, only)
+    def claim(self, claim: Claim, *, waits: bool) -> ClaimFuture:
+        """Run a claim. With `waits`, it waits for a message until `end_wait`."""
         claim.wait_until, claim.deadline = math.inf if waits else 0.0, math.inf
         return self._dispatcher.submit_claim(claim)
+
+    def ack_all(self, leases: list[Lease[Any]]) -> Future[list[BaseException | None]]:
+        """Acknowledge messages. The result has None or the error for each."""
+        return self._dispatcher.submit_all([Settlement(lease, ACK) for lease in leases])
 
     def nack(self, lease: Lease[Any], delay: float, error: str | None, count: bool) -> Future[None]:
         """Return a message to the head of its group, with the text of the error that led to it."""
@@ -146,9 +144,9 @@ class WorkerApi:
         save = ["sleep_save", name, lease.seq]
         return self._dispatcher.submit(settlement, self._operations.with_step(settlement, save))
 
-    def unclaim_unused(self, lease: Lease[Any]) -> Future[None]:
+    def unclaim_unused(self, lease: Lease[Any], delay: float = 0.0) -> Future[None]:
         """Unclaim a message that no handler has seen, so that it does not count for the rate of a limit either."""
-        return self._dispatcher.submit(unclaim(lease))
+        return self._dispatcher.submit(unclaim(lease, delay))
 
     def schedule(self, name: str, rule: Rule, group_id: str, event: Any) -> Future[None]:
         """Store a schedule that a worker declares."""

@@ -12,7 +12,8 @@ from ..text import describe_for_log
 from .context import Context
 from .delivery import Delivery
 from .outcomes import Ack, Outcome
-from .steps import Steps
+from .steps import HandlerCall, Steps
+from .threads import for_future
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -20,40 +21,48 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 CLEANUP_SECONDS = 2.0
 
 
-class Attempt:
+class Attempt(HandlerCall):
     """Calls a handler for a message or a batch.
 
     The handler's coroutine has its own task. So a cancellation or a context variable that it leaves behind reaches
     neither the worker nor the next message.
+
+    Args:
+        is_direct: whether `DirectCalls` calls the handler.
     """
 
-    __slots__ = ("_deliveries", "_error", "_result", "_steps", "_subscription", "_task", "_timed_out", "_timer")
+    __slots__ = ("_deliveries", "_error", "_excused", "_result", "_subscription", "_timed_out", "_timer", "_was_called")
 
-    def __init__(self, deliveries: Sequence[Delivery]) -> None:
+    def __init__(self, deliveries: Sequence[Delivery], is_direct: bool = False) -> None:
+        first = deliveries[0]
+        HandlerCall.__init__(self, first.threads.loop)
         self._deliveries = deliveries
-        self._subscription = deliveries[0].subscription
-        self._steps = Steps() if self._subscription.signature.takes_context else None
-        self._task: asyncio.Task[None] | None = None
+        self._subscription = first.subscription
         self._timer: asyncio.TimerHandle | None = None
         self._timed_out = False
+        self._was_called = is_direct
+        self._excused = 0.0
         self._result: Any = None
         self._error: BaseException | None = None
 
     async def run(self, payload: Any) -> Any:
-        """Return what the handler returns, or raise what it raises, after all its steps have ended."""
-        steps, timeout = self._steps, self._subscription.timeout
+        """Return what the handler returns, or raise what it raises, after all its steps have ended.
+
+        After `end_directly`, this only does what is left.
+        """
+        timeout = self._subscription.timeout
         if timeout is not None:
             self._set_timer(timeout)
         try:
-            await self._call(payload)
-            if steps is not None:
-                await self._end_steps(steps)
+            await self._call_to_end(payload)
+            if not self.end_if_unused():
+                await self._end_steps(self.steps)
         finally:
             if timeout is not None:
                 self._set_timer(None)
-            if steps is not None:
-                # The task's context refers to the steps. This cycle would keep the garbage collector busy.
-                steps.handler = None
+            # The task's context refers to this object. The cycle would keep the garbage collector busy.
+            self.task = None
+        steps = self._steps
         if steps is not None and steps.asleep is not None:
             if isinstance(self._error, Exception):
                 log.warning(
@@ -70,45 +79,69 @@ class Attempt:
             steps.check_awaited()
         return self._result
 
-    async def _call(self, payload: Any) -> None:
-        subscription, steps = self._subscription, self._steps
-        arguments = [payload]
-        if steps is not None:
-            steps.enter_handler()
-            contexts = [Context(delivery, steps) for delivery in self._deliveries]
-            arguments.append(contexts[0] if subscription.batch is None else contexts)
+    async def _call_to_end(self, payload: Any) -> None:
+        is_async = self._subscription.signature.is_async and not self._was_called
         try:
-            if subscription.signature.is_async:
-                result = subscription.handler(*arguments)
-            else:
-                result = await self._deliveries[0].threads.run(partial(subscription.handler, *arguments))
+            if is_async:
+                self._result = self.call(payload)
+            elif not self._was_called:
+                self._result = await self._deliveries[0].threads.run(partial(self.call, payload))
         except GeneratorExit:
             raise
         except BaseException as error:
-            self._keep_error(error)
+            self.keep_error(error)
+        coroutine = self._result
+        is_plain = not self._subscription.signature.is_async
+        if self._error is not None or not (is_async or (is_plain and asyncio.iscoroutine(coroutine))):
             return
-        self._result = result
-        if not subscription.signature.is_async and not asyncio.iscoroutine(result):
-            return
-        self._task = asyncio.create_task(self._await(result))
-        if steps is not None:
-            steps.handler = self._task
+        if is_plain:
+            self.enter()  # A plain function has returned a coroutine.
+        self.task = self.loop.create_task(self._await(coroutine))
         try:
-            await self._task
+            await self.task
         except asyncio.CancelledError as error:
             # If the handler had already ended, its result stands.
-            if self._result is result:
-                result.close()
+            if self._result is coroutine:
+                coroutine.close()
                 self._error = error
+
+    def call(self, payload: Any) -> Any:
+        """Call the handler, and return its result or its coroutine."""
+        subscription = self._subscription
+        if not subscription.signature.takes_context:
+            return subscription.handler(payload)
+        self.enter()
+        if subscription.batch is None:
+            return subscription.handler(payload, Context(self._deliveries[0], self))
+        return subscription.handler(payload, [Context(delivery, self) for delivery in self._deliveries])
+
+    def call_in_thread(self, payload: Any) -> tuple[Any, BaseException | None]:
+        """Call a plain handler in this thread. Return its result and its exception, for `end_directly`."""
+        try:
+            return self.call(payload), None
+        except BaseException as error:
+            return None, for_future(error)
+
+    def end_directly(self, result: Any, error: BaseException | None) -> bool:
+        """Return True if the message only needs an ack. Otherwise, its slot must await `run`."""
+        self._result = result
+        if error is not None:
+            self.keep_error(error)
+            return False
+        is_ack = result is None or (type(result) is Ack and result.is_empty)
+        if is_ack and not self._deliveries[0].lease_lost and self.end_if_unused():
+            self.task = None
+            return True
+        return False
 
     async def _await(self, coroutine: Any) -> None:
         self._result = None
         try:
             self._result = await coroutine
         except BaseException as error:
-            self._keep_error(error)
+            self.keep_error(error)
 
-    def _keep_error(self, error: BaseException) -> None:
+    def keep_error(self, error: BaseException) -> None:
         # A TaskGroup wraps an outcome that one of its tasks raises.
         inner = error
         while isinstance(inner, BaseExceptionGroup) and len(inner.exceptions) == 1:
@@ -145,13 +178,18 @@ class Attempt:
 
     def _on_timeout(self) -> None:
         first = self._deliveries[0]
-        if (self._task is None or self._timed_out) and not first.is_overdue:
+        outage = max(one.outage_seconds for one in self._deliveries)
+        if outage > self._excused and not self._timed_out:
+            self._set_timer(outage - self._excused)
+            self._excused = outage
+            return
+        if (self.task is None or self._timed_out) and not first.is_overdue:
             first.is_overdue = True
             log.error(
                 "%s and cannot be stopped; its group waits until it ends", first.overdue_text, extra=first.log_fields
             )
         self._set_timer(CLEANUP_SECONDS)
-        if self._task is not None:
+        if self.task is not None:
             self._timed_out = True
-            if not self._task.cancel() and self._steps is not None:
+            if not self.task.cancel() and self._steps is not None:
                 self._steps.cancel()

@@ -14,7 +14,7 @@ from ..errors import InvalidMessage, RqfastError
 from ..messages import Duration, Header, PublishItem
 from ..old_forms import OldContext
 from ..sql.user_statements import check_statements
-from .steps import Steps
+from .steps import HandlerCall
 from .threads import run_on_loop
 
 if TYPE_CHECKING:
@@ -35,12 +35,11 @@ class MessageLogger(logging.LoggerAdapter[logging.Logger]):
 class Context(OldContext):
     """The message that a handler works on."""
 
-    __slots__ = ("_delivery", "_log", "_loop", "_running")
+    __slots__ = ("_call", "_delivery", "_log")
 
-    def __init__(self, delivery: Delivery, running: Steps | None = None) -> None:
-        self._running = running or Steps()
+    def __init__(self, delivery: Delivery, call: HandlerCall) -> None:
+        self._call = call
         self._delivery = delivery
-        self._loop = asyncio.get_running_loop()
         self._log: MessageLogger | None = None
 
     @property
@@ -101,7 +100,7 @@ class Context(OldContext):
             LeaseLost: the lease no longer holds the message.
         """
         seconds = validation.seconds(visibility, "visibility", positive=True)
-        return run_on_loop(self._loop, self._delivery.extend(seconds))
+        return run_on_loop(self._call.loop, self._delivery.extend(seconds))
 
     def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Call a function and save its result, or return the result that an earlier attempt has saved.
@@ -133,7 +132,7 @@ class Context(OldContext):
                 f"ctx.step({name!r}, ..) takes a function and its arguments, such as charge_card and order, "
                 f"got a {type(function).__name__}"
             )
-        steps = self._running
+        steps = self._call.steps
         step = steps.call(self._delivery, name, partial(function, *args, **kwargs))
         return steps.must_await(steps.run(step)) if _has_loop() else steps.run_plain(step)
 
@@ -157,7 +156,7 @@ class Context(OldContext):
         seconds = self._seconds_of(duration)
         if self._delivery.subscription.batch is not None:
             raise RqfastError("ctx.sleep() cannot be used with batch=; return Retry(delay) for a message instead")
-        steps = self._running
+        steps = self._call.steps
         step = steps.call(self._delivery, name)
         if _has_loop():
             return steps.must_await(steps.sleep(step, seconds))
@@ -177,7 +176,7 @@ class Context(OldContext):
     def publish(self, *messages: PublishItem) -> None:
         """Publish messages with this message's Ack, or with the calling step. This needs `transactional=True`."""
         self._require_transactional("publish")
-        if not self._running.collect(messages, ()):
+        if not self._call.steps.collect(messages, ()):
             self._delivery.publish += messages
 
     def execute(self, sql: str, *parameters: Any) -> None:
@@ -188,7 +187,7 @@ class Context(OldContext):
         """
         self._require_transactional("execute")
         statements = check_statements([[sql, *parameters]], "execute")
-        if not self._running.collect((), statements):
+        if not self._call.steps.collect((), statements):
             self._delivery.statements += statements
 
     def _require_transactional(self, method: str) -> None:

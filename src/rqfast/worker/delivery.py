@@ -3,24 +3,35 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
+from contextvars import Context
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from .._core import Lease
 from ..errors import LeaseLost
 from ..messages import PublishItem
+from .outages import OUTAGES, Pause, comes_from_outage
 
 if TYPE_CHECKING:
     from ..inbox.row import Row
+    from .outcomes import Outcome
     from .sources import MessageSource
     from .subscription import Subscription
     from .threads import DaemonThreadPool
 
-# The delay between two tries while the database is down, in seconds. It doubles up to the maximum.
-MIN_BACKOFF, MAX_BACKOFF = 0.05, 2.0
+log: logging.Logger = logging.getLogger("rqfast.worker")
+
+T = TypeVar("T")
+
+Claimed: TypeAlias = "Lease[Any] | Row"
+"""A claimed message: a lease of the queue, or a row of a table."""
+
+# A call to the queue that takes longer than this many seconds does not count for the handler's timeout.
+SLOW_CALL = 0.5
 
 
 class State(Enum):
@@ -41,8 +52,7 @@ class Delivery:
     """One delivery of a message, from its claim until it is settled, lost or unclaimed.
 
     Attributes:
-        message: the claimed message: a lease of the queue, or a row of a table.
-        task: the task that handles the message.
+        task: the slot that handles the message, or the claim loop before that.
         threads: run the plain functions of an async handler's steps.
         lease_lost: whether another worker may have the message now.
         duration: how long the handler ran, in seconds.
@@ -55,9 +65,19 @@ class Delivery:
         time_limit: when the handler's time is over on the queue's clock, and what to call then. `TestWorker` needs it.
         has_returned: whether the handler has ended without an exception.
         is_overdue: whether the handler has exceeded its timeout and cannot be stopped.
+        rest: the messages behind it, if it is the first one of a run.
+        held_since: when it began to wait for a slot, on the queue's clock.
+        goes_first: whether it starts before the other held messages.
+        needs_slot: whether `DirectCalls` must leave it to a slot.
+        is_suspect: whether it may have crashed a process. See `suspects.py`.
+        trial: the name of its stored trial, or "".
+        outcome: what is saved for it. None until that is decided.
+        context: the context variables that hooks have left after the call. Their later methods see them.
+        may_be_settled: whether a try to save the outcome had no result.
+        was_refused: whether the database has refused an earlier outcome.
     """
 
-    message: Lease[Any] | Row
+    message: Claimed
     subscription: Subscription
     source: MessageSource
     task: asyncio.Task[None]
@@ -74,7 +94,24 @@ class Delivery:
     time_limit: tuple[float, Callable[[], None]] | None = None
     has_returned: bool = False
     is_overdue: bool = False
+    rest: Sequence[Claimed] = ()
+    held_since: float = 0.0
+    goes_first: bool = False
+    needs_slot: bool = False
+    is_suspect: bool = False
+    trial: str = ""
+    outcome: Outcome | None = None
+    context: Context | None = None
+    may_be_settled: bool = False
+    was_refused: bool = False
     _started: float = 0.0
+    _queue_calls: int = 0
+    _waits_since: float = 0.0
+    _outage_seconds: float = 0.0
+
+    @property
+    def group_id(self) -> str:
+        return self.message.group_id
 
     @property
     def has_started(self) -> bool:
@@ -110,10 +147,41 @@ class Delivery:
         Raises:
             LeaseLost: the lease no longer holds the message.
         """
-        if await self.source.extend([self.message], visibility):
+        if await self.call_queue("extend the lease", lambda: self.source.extend([self.message], visibility)):
             self.lease_lost = True
             raise LeaseLost(self.message.seq, self.message.group_id, "extend")
         return self.message.expires_at
+
+    async def call_queue(self, what: str, call: Callable[[], Awaitable[T]]) -> T:
+        """Make a call for the handler, and repeat it for as long as an outage lasts. The log names it by `what`."""
+        pause = Pause()
+        if not self._queue_calls:
+            self._waits_since = time.monotonic()
+        self._queue_calls += 1
+        try:
+            while True:
+                try:
+                    return await call()
+                except OUTAGES as error:
+                    if self.state is State.FINISHED:
+                        raise
+                    log.warning("could not %s of %s, retrying: %s", what, self, error, extra=self.log_fields)
+                await pause.wait()
+        finally:
+            self._outage_seconds = self.outage_seconds
+            self._waits_since = time.monotonic()
+            self._queue_calls -= 1
+
+    @property
+    def outage_seconds(self) -> float:
+        """How long the handler has waited for a database that did not answer."""
+        waited = time.monotonic() - self._waits_since if self._queue_calls else 0.0
+        is_slow = waited > min(SLOW_CALL, (self.subscription.timeout or SLOW_CALL) / 2)
+        return self._outage_seconds + waited * is_slow
+
+    def is_outage(self, error: BaseException) -> bool:
+        """Return whether the handler has failed because the worker's own database did not answer."""
+        return comes_from_outage(error) and self.has_started and self.source.has_failed_since(self._started)
 
     @property
     def overdue_text(self) -> str:

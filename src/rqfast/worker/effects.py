@@ -13,7 +13,12 @@ from ..errors import RqfastError
 from ..messages import PublishItem
 
 # The call of a handler and the step that the current code belongs to. Tasks and the worker's threads inherit it.
-_current: ContextVar[tuple[RunningSteps | None, StepEffects | None]] = ContextVar("rqfast_step", default=(None, None))
+_current: ContextVar[tuple[object, StepEffects | None]] = ContextVar("rqfast_step", default=(None, None))
+
+
+def enter_handler(call: object) -> None:
+    """Note that the current context belongs to this call of a handler, outside of any step."""
+    _current.set((call, None))
 
 
 @dataclass(slots=True, eq=False)
@@ -40,27 +45,24 @@ class StepEffects:
 class RunningSteps:
     """The steps whose functions are running in one call of a handler. Any thread may use it."""
 
-    __slots__ = ("_lock", "_steps")
+    __slots__ = ("_call", "_lock", "_steps")
 
-    def __init__(self) -> None:
+    def __init__(self, call: object) -> None:
+        self._call = call
         self._lock = Lock()
         self._steps: set[StepEffects] = set()
-
-    def enter_handler(self) -> None:
-        """Note that the current task runs the handler, outside of any step."""
-        _current.set((self, None))
 
     @property
     def current(self) -> StepEffects | None:
         """The step that the caller belongs to."""
         owner, step = _current.get()
-        return step if owner is self else None
+        return step if owner is self._call else None
 
     @contextmanager
     def collecting(self, step: StepEffects) -> Iterator[None]:
         """Let a step collect the effects of this block."""
         before = _current.get()
-        _current.set((self, step))
+        _current.set((self._call, step))
         with self._lock:
             self._steps.add(step)
         try:
@@ -80,7 +82,7 @@ class RunningSteps:
         """
         owner, step = _current.get()
         with self._lock:
-            if owner is not self:
+            if owner is not self._call:
                 step = self._only_step()
             if step is None:
                 return False

@@ -14,7 +14,7 @@ from .backoff import default_delay
 from .context import Context
 from .delivery import Delivery
 from .outcomes import Ack, Counts, Dead, Outcome, Retry, as_outcome
-from .steps import Steps
+from .steps import HandlerCall
 from .subscription import Subscription
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
@@ -93,7 +93,8 @@ class FailurePolicy:
 
     def forget(self, delivery: Delivery) -> None:
         """Forget a message that is done. A table may use its id again."""
-        self._retried.pop(delivery.message.seq, None)
+        if self._retried:
+            self._retried.pop(delivery.message.seq, None)
 
     async def failed(self, delivery: Delivery, error: BaseException, *, use_on_error: bool = True) -> Outcome:
         """Return the outcome of a message whose handler raised an exception."""
@@ -131,7 +132,7 @@ class FailurePolicy:
             if not is_failure(failure):
                 raise
             log.exception("%s: backoff= failed, %s", self._name, Retry(delay).action)
-        retry = Retry(delay)
+        retry = Retry(delay, count=not delivery.is_outage(error))
         retry.error = describe_exception(error)
         return retry
 
@@ -140,15 +141,15 @@ class FailurePolicy:
         on_error = self._subscription.on_error
         assert on_error is not None
         try:
-            steps = Steps()
-            steps.enter_handler()
-            result = on_error(error, Context(delivery, steps))
+            call = HandlerCall(asyncio.get_running_loop())
+            call.enter()
+            result = on_error(error, Context(delivery, call))
             if asyncio.iscoroutine(result):
                 try:
                     async with asyncio.timeout(self._subscription.timeout):
                         result = await result
                 finally:
-                    await steps.finish()
+                    await call.steps.finish()
             if result is None:
                 return None
             outcome = as_outcome(result)
@@ -182,10 +183,10 @@ class FailurePolicy:
     def attempts_exhausted(self, delivery: Delivery) -> Outcome | None:
         """Return the outcome of a message that was delivered too often before. None if it can be handled.
 
-        This happens if a worker crashed in the last attempt, or if another worker has a larger `max_attempts`.
+        This happens if its last attempt has crashed a worker, or if another worker has a larger `max_attempts`.
         """
         limit = self._subscription.max_attempts
-        if limit is None or delivery.message.attempts <= limit:
+        if limit is None or delivery.message.attempts <= limit or delivery.is_suspect:
             return None
         before = delivery.message.attempts - 1
         times = f"{before} time{'' if before == 1 else 's'}"

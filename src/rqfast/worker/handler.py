@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from .attempt import Attempt
 from .delivery import Delivery, State
 from .failures import is_failure, is_task_cancelled
-from .outcomes import Outcome, as_outcome
+from .outcomes import ACK, Outcome, as_outcome
 from .settlement import Settler
 from .sources import MessageSource
 from .subscription import Subscription
-from .threads import DaemonThreadPool
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -29,92 +28,93 @@ class HandlerRunner:
     """
 
     def __init__(
-        self,
-        subscription: Subscription,
-        source: MessageSource,
-        settler: Settler,
-        threads: DaemonThreadPool,
-        stopping: asyncio.Event,
+        self, subscription: Subscription, source: MessageSource, settler: Settler, stopping: asyncio.Event
     ) -> None:
         self._subscription = subscription
-        self._decode = subscription.decoder or source.decode
+        self.decode: Callable[[Any], Any] = subscription.decoder or source.decode
         self._settler = settler
         self._failures = settler.failures
-        self._threads = threads
         self._stopping = stopping
 
-    async def run(self, deliveries: list[Delivery]) -> list[tuple[Delivery, Outcome]]:
+    async def run(self, deliveries: list[Delivery], called: Attempt | None = None) -> list[tuple[Delivery, Outcome]]:
         """Return the outcome of each message, except for those that were unclaimed or lost.
+
+        Args:
+            called: the attempt of the only message, if `DirectCalls` has already called the handler.
 
         Raises:
             CancelledError: the worker stops, and the messages were unclaimed.
         """
-        outcomes: dict[Delivery, Outcome] = {}
+        outcomes: list[tuple[Delivery, Outcome]] = []
         payloads: dict[Delivery, Any] = {}
         for delivery in deliveries:
-            outcome = self._failures.attempts_exhausted(delivery)
-            if outcome is None:
-                try:
-                    payloads[delivery] = self._decode(delivery.message)
-                    continue
-                except BaseException as error:
-                    if not is_failure(error):
-                        raise
-                    outcome = self._failures.undecodable(delivery, error)
-            outcomes[delivery] = outcome
+            if delivery.needs_slot and (outcome := self._failures.attempts_exhausted(delivery)):
+                outcomes.append((delivery, outcome))
+                continue
+            try:
+                payloads[delivery] = None if called else self.decode(delivery.message)
+            except BaseException as error:
+                if not is_failure(error):
+                    raise
+                outcomes.append((delivery, self._failures.undecodable(delivery, error)))
+        if self._subscription.batch is not None:
+            return outcomes + await self._run_batch(payloads)
+        for result in await self._results(deliveries, payloads[delivery], called) if payloads else ():
+            is_done = result is ACK and not (delivery.lease_lost or delivery.publish or delivery.statements)
+            if is_done and delivery.state is State.SETTLING:
+                outcomes.append((delivery, ACK))
+            elif outcome := await self._to_outcome(delivery, result):
+                outcomes.append((delivery, outcome))
+        return outcomes
+
+    async def _run_batch(self, payloads: dict[Delivery, Any]) -> list[tuple[Delivery, Outcome]]:
+        outcomes = []
         for call in self._calls(list(payloads)):
-            results = await self._results(call, [payloads[delivery] for delivery in call])
-            for delivery, result in zip(call, results, strict=True):
-                outcome = None if result is None else await self._to_outcome(delivery, result)
-                if outcome is not None:
-                    outcomes[delivery] = outcome
-        return [(delivery, outcomes[delivery]) for delivery in deliveries if delivery in outcomes]
+            results = await self._results(call, [payloads[delivery] for delivery in call], None)
+            for delivery, result in zip(call, results, strict=False):
+                if outcome := await self._to_outcome(delivery, result):
+                    outcomes.append((delivery, outcome))
+        return outcomes
 
     def _calls(self, deliveries: list[Delivery]) -> Iterator[list[Delivery]]:
         """Split a batch. A message that keeps coming back gets its own call, or it would fail the others forever."""
-        if self._subscription.batch is None:
-            alone = deliveries
-        else:
-            alone = [one for one in deliveries if self._failures.may_fail_its_batch(one)]
-            if len(alone) < len(deliveries):
-                yield [one for one in deliveries if one not in alone]
+        alone = [one for one in deliveries if self._failures.may_fail_its_batch(one)]
+        if len(alone) < len(deliveries):
+            yield [one for one in deliveries if one not in alone]
         for delivery in alone:
             if not self._discard_if_lost(delivery):
                 yield [delivery]
 
     async def _results(
-        self, deliveries: list[Delivery], payloads: list[Any]
-    ) -> Sequence[Outcome | BaseException | None]:
-        """Call the handler. Return an outcome or an error for each message, or None if it was unclaimed or lost."""
+        self, deliveries: list[Delivery], payload: Any, called: Attempt | None
+    ) -> Sequence[Outcome | BaseException]:
+        """Call the handler. Return an outcome or an error for each message, or none if they were unclaimed or lost."""
+        is_batch = self._subscription.batch is not None
         try:
-            if self._subscription.batch is None:
-                return [as_outcome(await self._timed_call(deliveries, payloads[0]))]
-            return _per_message(await self._timed_call(deliveries, payloads), len(deliveries))
+            try:
+                for delivery in () if called else deliveries:
+                    delivery.start()
+                value = await (called or Attempt(deliveries)).run(payload)
+                for delivery in deliveries:
+                    delivery.has_returned = True
+            finally:
+                for delivery in deliveries:
+                    delivery.end()
+                # The handler may have been cancelled and returned a result all the same.
+                task = deliveries[0].task
+                while task.cancelling() and not self._stopping.is_set():
+                    task.uncancel()
+            return _per_message(value, len(deliveries)) if is_batch else (as_outcome(value),)
         except asyncio.CancelledError as error:
-            if await self._handle_cancellation(deliveries):
-                return [None] * len(deliveries)
+            if self._handle_cancellation(deliveries):
+                return ()
             result: BaseException = error
         except BaseException as error:
             if not is_failure(error):
                 raise
             # This includes SystemExit. Only a signal or worker.stop() ends the worker, never a handler.
             result = error
-        return [result] if self._subscription.batch is None else _for_all(result, len(deliveries))
-
-    async def _timed_call(self, deliveries: Sequence[Delivery], payload: Any) -> Any:
-        for delivery in deliveries:
-            delivery.start()
-        try:
-            result = await Attempt(deliveries).run(payload)
-            for delivery in deliveries:
-                delivery.has_returned = True
-            return result
-        finally:
-            for delivery in deliveries:
-                delivery.end()
-            if not self._stopping.is_set():
-                # The handler may have been cancelled and returned a result all the same.
-                _forget_cancellation()
+        return _for_all(result, len(deliveries)) if is_batch else (result,)
 
     async def _to_outcome(self, delivery: Delivery, result: Outcome | BaseException) -> Outcome | None:
         """Convert the handler's result or error to the outcome to save.
@@ -134,7 +134,7 @@ class HandlerRunner:
             self._settler.lose(delivery)
         return delivery.lease_lost
 
-    async def _handle_cancellation(self, deliveries: Sequence[Delivery]) -> bool:
+    def _handle_cancellation(self, deliveries: Sequence[Delivery]) -> bool:
         """Unclaim the messages if the worker cancelled the handler. Return whether it did.
 
         The worker does so when it stops, or when a lease was lost.
@@ -153,17 +153,10 @@ class HandlerRunner:
                     "%s: the handler of %s did not end in time; the message is returned to its group, and the result "
                     "of the handler will be discarded", self._subscription.name, delivery,
                 )  # fmt: skip
-        await self._settler.unclaim(deliveries)
+        self._settler.unclaim(deliveries)
         if stops:
             raise asyncio.CancelledError
         return True
-
-
-def _forget_cancellation() -> None:
-    """Reset the current task's cancellation count, so that later code does not mistake it for a new request."""
-    task = asyncio.current_task()
-    while task is not None and task.cancelling():
-        task.uncancel()
 
 
 def _per_message(value: Any, count: int) -> Sequence[Outcome | BaseException]:

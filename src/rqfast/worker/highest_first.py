@@ -3,28 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Generator
-from dataclasses import dataclass
 from typing import Any
 
+from .._core import Lease
 from .sources import QueueSource
 
 HIGHEST = 4
-# For this many seconds after a search, claims take the same priority and so share a request with their ack.
+# For this many seconds after a search, claims take the same priority and so share a request with their acks.
 SEARCH_LASTS = 0.05
-
-
-@dataclass
-class LazyClaim:
-    """A claim that starts when it is awaited."""
-
-    start: Callable[[], Awaitable[Any]]
-
-    def __await__(self) -> Generator[Any, None, Any]:
-        return self.start().__await__()
-
-    def drop(self) -> None:
-        """Give up the claim. It has no message to return yet."""
 
 
 class HighestFirstSource(QueueSource):
@@ -32,18 +18,18 @@ class HighestFirstSource(QueueSource):
 
     _found = 0
     _valid_until = 0.0
+    _may_wait = False
 
-    def claim(self, limit: int, *, waits: bool = True) -> Any:
-        if not waits and time.monotonic() < self._valid_until:
-            return self._claim_from(self._found, limit)
-        return LazyClaim(lambda: self._search(limit, waits))
-
-    async def _search(self, limit: int, waits: bool) -> Any:
+    async def claim(self, limit: int, *, waits: bool = True) -> list[Lease[Any]]:
+        self._may_wait = waits
+        if time.monotonic() < self._valid_until and (claimed := await self._claim(limit, self._found, False)):
+            return claimed
         for priority in range(HIGHEST, self._min_priority - 1, -1):
-            if claimed := await self._claim_from(priority, limit):
+            if claimed := await self._claim(limit, priority, False):
                 self._found, self._valid_until = priority, time.monotonic() + SEARCH_LASTS
                 return claimed
-        return await super().claim(limit) if waits else []
+        return await super().claim(limit) if self._may_wait else []
 
-    def _claim_from(self, priority: int, limit: int) -> Any:
-        return self._api.claim_among(self._groups, self._worker_id, self._visibility, limit, priority, waits=False)
+    def end_wait(self) -> None:
+        self._may_wait = False
+        super().end_wait()

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import copy_context
 
 from ..hooks import Event, HookSet, call_hooks, hook_context
 from .delivery import Delivery
@@ -18,37 +19,47 @@ class EventEmitter:
     def __init__(self, name: str, queue: str, hooks: HookSet, now: Callable[[], float]) -> None:
         self._name = name
         self._queue = queue
-        self._hooks = hooks
+        self.hooks = hooks
         self._now = now
 
     def claimed(self, deliveries: Sequence[Delivery], waited: float) -> AbstractContextManager[None]:
         """Report messages that go to a handler. Call the handler and start to settle within the returned context."""
-        hooks = self._hooks
+        hooks = self.hooks
         if not hooks.claimed and not hooks.handling:
             return NO_CONTEXT
-        events = []
+        return self._around(deliveries, waited)
+
+    @contextmanager
+    def _around(self, deliveries: Sequence[Delivery], waited: float) -> Iterator[None]:
+        hooks, events = self.hooks, []
         for delivery in deliveries:
             event = self._event(delivery)
             event.seconds, event.waited = event.age, waited
             events.append(event)
             call_hooks(hooks.claimed, "claimed", event)
-        return hook_context(hooks.handling, events) if hooks.handling else NO_CONTEXT
+        with hook_context(hooks.handling, events):
+            yield
+        for delivery in deliveries:
+            delivery.context = copy_context()
 
     def emit(self, method: str, delivery: Delivery, outcome: Outcome | None = None) -> None:
         """Call `handled`, `settled` or `lost` of the hooks that want it."""
-        if hooks := getattr(self._hooks, method):
+        if hooks := getattr(self.hooks, method):
             event = self._event(delivery, outcome)
             if method == "settled":
                 event.settling = delivery.settling_seconds
-            call_hooks(hooks, method, event)
+            if delivery.context is None:
+                call_hooks(hooks, method, event)
+            else:
+                delivery.context.run(call_hooks, hooks, method, event)
 
     def extended(self, delivery: Delivery, seconds: float) -> None:
         """Report that the lease was extended, and how long the call took."""
-        # A prefetched message or a suspect may still wait for its handler. Hooks first hear of it in `claimed`.
-        if self._hooks.extended and delivery.has_started:
+        # A held message or a suspect may still wait for its handler. Hooks first hear of it in `claimed`.
+        if self.hooks.extended and delivery.has_started:
             message = delivery.message
             event = Event(self._name, message.group_id, message.seq, message.attempts, seconds, queue=self._queue)
-            call_hooks(self._hooks.extended, "extended", event)
+            call_hooks(self.hooks.extended, "extended", event)
 
     def _event(self, delivery: Delivery, outcome: Outcome | None = None) -> Event:
         message, seconds = delivery.message, delivery.duration

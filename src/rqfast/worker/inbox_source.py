@@ -80,6 +80,7 @@ class InboxSource(MessageSource):
         self.name: str = self._inbox.table
         self.transport = transport
         self._api = transport.worker_api
+        self.now = self._api.now
         self._worker_id = worker_id
         self._visibility = visibility
         self._dead_letter = dead_letter
@@ -88,6 +89,7 @@ class InboxSource(MessageSource):
         self._refused = RefusedRows(self._api.now)
         self._settlements = SettlementQueue(self._wake)
         self._claims: deque[PendingClaim] = deque()
+        self._taken: list[PendingClaim] = []
         self._may_have_more = False
         self._check_statistics_at = 0.0
         self._warned_no_delay = False
@@ -142,9 +144,16 @@ class InboxSource(MessageSource):
         result = ClaimFuture(future, on_unused)
         future.add_done_callback(self._on_claim_done)
         self._claims.append(PendingClaim(min(limit, MAX_ROWS), future, result, waits))
-        if self._task is None or not waits:
-            self._wake()
+        self._wake()
         return result
+
+    def end_wait(self) -> None:
+        for claim in self._taken:
+            claim.waits = False
+        for claim in self._claims:
+            if claim.waits and not claim.future.done():
+                claim.future.set_result([])
+                self._timer.poll_now()
 
     def _on_claim_done(self, future: Future[list[Row]]) -> None:
         if future.cancelled():
@@ -228,14 +237,17 @@ class InboxSource(MessageSource):
             return self.postpone(message, -1.0)
         return self._settlements.add(RowChange(message, UNCLAIM))
 
+    def unclaim_unused(self, message: Row, delay: float = 0.0) -> Future[None]:
+        return self.postpone(message, delay) if delay else self.unclaim(message)
+
     def may_be_interrupted(self, message: Row) -> bool:
         return message.was_interrupted
 
-    async def interrupted(self, messages: Sequence[Row]) -> list[Row]:
-        return list(messages)
+    async def interrupted(self, messages: Sequence[Row]) -> set[Any]:
+        return {one.id for one in messages}
 
     def postpone(self, message: Row, delay: float) -> Future[None]:
-        """See `MessageSource.postpone`. The row keeps a lease that ends then, so the next claim suspects it too."""
+        """Unclaim a suspect for `delay` seconds. It keeps a lease that ends then, so the next claim suspects it too."""
         self._timer.poll_in(max(0.0, delay))
         return self._settlements.add(RowChange(message, EXTEND, delay, False))
 
@@ -313,7 +325,7 @@ class InboxSource(MessageSource):
     async def _send_next(self) -> bool:
         """Send the next request if it is needed. Return True if there is nothing to do until a row becomes due."""
         settlements = self._settlements.take_batch()
-        claims = self._take_claims(settlements)
+        claims = self._taken = self._take_claims(settlements)
         if not settlements and not claims:
             return False  # All claims were cancelled.
         limit = min(MAX_ROWS, sum(claim.limit for claim in claims))

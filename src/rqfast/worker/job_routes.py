@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from .._core import Lease
 from ..errors import RqfastError
 from ..transport.aio import AsyncTransport
+from .delivery import Claimed, Delivery
 from .schedules import Schedule, read_schedules
 
 if TYPE_CHECKING:
@@ -23,15 +24,15 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 MIN_DELAY, MAX_DELAY = 0.1, 60.0
 
 
-def has_scheduled(messages: list[Lease[Any]]) -> bool:
+def has_scheduled(claimed: list[Delivery]) -> bool:
     """Return whether a schedule may have published one of these messages."""
-    for message in messages:  # noqa: SIM110 - this runs for each claim, and a generator is slower
-        if _schedule_of(message) is not None:
+    for one in claimed:
+        if _schedule_of(one.message) is not None or (one.rest and any(map(_schedule_of, one.rest))):
             return True
     return False
 
 
-def _schedule_of(message: Lease[Any]) -> str | None:
+def _schedule_of(message: Claimed) -> str | None:
     try:
         name = message.headers.get("schedule")
     except (ValueError, AttributeError):  # Another program has stored broken headers.
@@ -48,24 +49,23 @@ class JobRoutes:
         self._jobs = {(job.name, job.group): by_name[job.name] for job in jobs if job.name in by_name}
         self._logged: set[str] = set()
 
-    async def keep_own(self, consumer: Consumer, messages: list[Lease[Any]]) -> list[Lease[Any]]:
+    async def keep_own(self, consumer: Consumer, claimed: list[Delivery]) -> list[Delivery]:
         """Return the messages that are for this consumer. The others go to their job, or back to the queue."""
-        own: list[Lease[Any]] = []
-        for position, message in enumerate(messages):
-            job = await self._handler_of(message, consumer)
+        own = []
+        for delivery in claimed:
+            job = await self._handler_of(delivery.message, consumer)
+            # Consecutive messages keep their order, so they end before the first one that is for another handler.
+            for position, message in enumerate(delivery.rest):
+                if job is not consumer or await self._handler_of(message, consumer) is not consumer:
+                    consumer.cut_run(delivery, position)
+                    break
             if job is consumer:
-                own.append(message)
-            elif consumer.subscription.run is None:
-                await self._pass_on(message, job, consumer)
+                own.append(delivery)
             else:
-                # Consecutive messages keep their order. Unclaiming one also returns all behind it.
-                await consumer.unclaim(messages[position or 1 :][:1])
-                if not own:
-                    await self._pass_on(message, job, consumer)
-                break
+                await self._pass_on(delivery, job, consumer)
         return own
 
-    async def _handler_of(self, message: Lease[Any], claimer: Consumer) -> Consumer | None:
+    async def _handler_of(self, message: Claimed, claimer: Consumer) -> Consumer | None:
         """Return the consumer for a message, or None if it may belong to a job of another worker."""
         name = _schedule_of(message)
         if name is None:
@@ -89,12 +89,17 @@ class JobRoutes:
             )  # fmt: skip
         return None
 
-    async def _pass_on(self, message: Lease[Any], job: Consumer | None, claimer: Consumer) -> None:
-        try:
-            if job is None or job.paused:
-                age = self._transport.worker_api.now() - (message.published_at or 0.0)
-                await claimer.source.nack(message, min(max(MIN_DELAY, age / 10), MAX_DELAY), None, False)
-            elif job.visibility == claimer.visibility or not await job.source.extend([message], job.visibility):
-                await job.adopt(message)
-        except RqfastError as error:
-            log.warning("%s: a run in group %r waits until its lease ends: %s", claimer.name, message.group_id, error)
+    async def _pass_on(self, delivery: Delivery, job: Consumer | None, claimer: Consumer) -> None:
+        message, delay = delivery.message, 0.0
+        if job is None or job.paused:
+            age = claimer.source.now() - (getattr(message, "published_at", None) or 0.0)
+            delay = min(max(MIN_DELAY, age / 10), MAX_DELAY)
+        else:
+            with suppress(RqfastError):  # Then it goes back.
+                is_valid = job.visibility == claimer.visibility or not await job.source.extend(
+                    [message], job.visibility
+                )
+                if is_valid and job.is_serving:
+                    claimer.settler.finish(delivery)
+                    job.adopt(message)
+        claimer.settler.unclaim([delivery], delay)

@@ -1,7 +1,7 @@
 """Extends the leases of messages in work.
 
 This runs in its own thread, with its own event loop and connections. So a handler that blocks the worker's loop keeps
-its message.
+its message. Held messages go back from here meanwhile.
 """
 
 from __future__ import annotations
@@ -9,20 +9,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
+from ..call_future import cancel_tasks
 from ..dispatch.loop_thread import LoopThread
 from ..errors import RqfastError
 from ..transport.aio import AsyncTransport
 from .consumer import Consumer
 from .delivery import Delivery, State
+from .outages import OUTAGES
 from .sources import MessageSource
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
 # Leases are checked this often during their length, within these limits in seconds.
 CHECKS_PER_LEASE, MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL = 20, 0.01, 1.0
+
+# How often the thread checks whether the worker's loop is blocked, in seconds.
+WATCH_INTERVAL = 0.1
+
+# An extension is late if only this part of its lease is left.
+LATE_FRACTION = 0.25
 
 # The time to close the connections, and to end the thread, in seconds.
 CLOSE_TIMEOUT, STOP_TIMEOUT = 0.5, 5.0
@@ -36,6 +44,7 @@ class LeaseRenewer:
         self._consumers: Sequence[Consumer] = ()
         self._thread: LoopThread | None = None
         self._watching: asyncio.Task[None] | None = None
+        self._renewing: asyncio.Task[bool] | None = None
         self._clone: AsyncTransport[Any] | None = None
         self._sources: dict[Consumer, MessageSource] = {}
 
@@ -47,29 +56,52 @@ class LeaseRenewer:
 
     async def _watch(self) -> None:
         self._watching = asyncio.current_task()
+        loop = asyncio.get_running_loop()
         interval = min([MAX_CHECK_INTERVAL, *(one.visibility / CHECKS_PER_LEASE for one in self._consumers)])
+        renewing: asyncio.Task[bool] | None = None
+        next_check, was_late = 0.0, False
         while True:
-            await asyncio.sleep(max(interval, MIN_CHECK_INTERVAL))
-            await self._renew_due()
+            await asyncio.sleep(max(min(interval, WATCH_INTERVAL), MIN_CHECK_INTERVAL))
+            for consumer in self._consumers:
+                if stuck := consumer.held.take_stuck():
+                    self._return(consumer, stuck)
+            is_stalled = renewing is not None and not (renewing.done() and renewing.result())
+            is_late = is_stalled and any(_due(one, LATE_FRACTION) for one in self._consumers)
+            for consumer in self._consumers if is_late != was_late else ():
+                _on_loop(consumer, consumer.on_renewal, is_late)
+            was_late = is_late
+            if (renewing is None or renewing.done()) and loop.time() >= next_check:
+                renewing = self._renewing = loop.create_task(self._renew_due())
+                next_check = loop.time() + interval * 0.9
+
+    def _return(self, consumer: Consumer, stuck: list[Delivery]) -> None:
+        """Unclaim held messages while a handler blocks the worker's loop. If this fails, the loop does it later."""
+        with contextlib.suppress(RqfastError):
+            for delivery in stuck:
+                unclaiming = self._source(consumer).unclaim_unused(delivery.message)
+                unclaiming.add_done_callback(lambda done: done.cancelled() or done.exception())
+        _on_loop(consumer, consumer.held.return_late, stuck)
 
     async def renew_due(self) -> None:
         """Extend all leases that are due now. Tests call this after they moved the clock."""
         if self._thread is not None:
             await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self._renew_due(), self._thread.loop))
 
-    async def _renew_due(self) -> None:
+    async def _renew_due(self) -> bool:
+        """Return whether the database has answered."""
+        has_answered = True
         for consumer in self._consumers:
-            consumer.log_stuck_handlers()
-            consumer.check_prefetched()
-            due = consumer.due_for_extension()
-            if due:
+            consumer.slots.log_stuck_handlers()
+            if due := _due(consumer, 0.5):
                 try:
                     await self._extend(consumer, due)
                 except RqfastError as error:
+                    has_answered = has_answered and not isinstance(error, OUTAGES)
                     log.warning("%s: could not extend %d leases, retrying: %s", consumer.name, len(due), error)
                 except Exception:
                     # This is a bug, but the other leases must still be extended.
                     log.exception("%s: could not extend %d leases", consumer.name, len(due))
+        return has_answered
 
     async def _extend(self, consumer: Consumer, due: list[Delivery]) -> None:
         loop = asyncio.get_running_loop()
@@ -83,7 +115,7 @@ class LeaseRenewer:
             elif delivery.state in (State.CLAIMED, State.RUNNING):
                 # In other states, a settlement may have ended the lease, and its result tells.
                 delivery.lease_lost = True
-                consumer.on_lease_lost(delivery)
+                _on_loop(consumer, consumer.slots.on_lease_lost, delivery)
 
     def _source(self, consumer: Consumer) -> MessageSource:
         if self._clone is None:
@@ -93,9 +125,7 @@ class LeaseRenewer:
         return self._sources[consumer]
 
     async def _close(self) -> None:
-        if self._watching is not None:
-            self._watching.cancel()
-            await asyncio.wait((self._watching,))
+        await cancel_tasks(self._watching, self._renewing)
         if self._clone is None:
             return
         await asyncio.wait((asyncio.create_task(self._clone.close()),), timeout=CLOSE_TIMEOUT)
@@ -117,3 +147,14 @@ class LeaseRenewer:
             async with asyncio.timeout(STOP_TIMEOUT):
                 await asyncio.wrap_future(closing)
         await asyncio.to_thread(thread.stop)
+
+
+def _due(consumer: Consumer, fraction: float) -> list[Delivery]:
+    """Return the messages that have at most this part of their lease left."""
+    seconds = consumer.visibility * fraction
+    return [one for one in consumer.active.copy() if one.message.remaining() <= seconds and not one.lease_lost]
+
+
+def _on_loop(consumer: Consumer, function: Callable[[Any], None], argument: Any) -> None:
+    with contextlib.suppress(RuntimeError):  # The loop is closed.
+        consumer.loop.call_soon_threadsafe(function, argument)

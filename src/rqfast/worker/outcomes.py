@@ -185,6 +185,22 @@ class Sleep(Outcome):
         return (self.step, self.delay)
 
 
+class Unclaim(Outcome):
+    """The worker returns the message without counting the attempt. Handlers and hooks never see this."""
+
+    is_final = False
+    count = False
+
+    def __init__(self, delay: float, *, was_seen: bool) -> None:
+        super().__init__()
+        self.delay = delay
+        self.was_seen = was_seen
+
+    def settle(self, source: MessageSource, message: Any) -> Future[Any]:
+        """See `Outcome.settle`."""
+        return source.unclaim(message) if self.was_seen else source.unclaim_unused(message, self.delay)
+
+
 class HandlerAsleep(BaseException):
     """Ends a handler that called `Context.sleep`. It is no Exception, so `except Exception` does not catch it."""
 
@@ -271,6 +287,11 @@ def as_outcome(value: object) -> Outcome:
 
 
 ACK = Ack()
+
+
+def is_plain_ack(outcome: Outcome | None) -> bool:
+    """Return whether an outcome only removes its message."""
+    return outcome is ACK or (isinstance(outcome, Ack | Drop) and outcome.is_empty)
 
 
 @loads_old_pickles

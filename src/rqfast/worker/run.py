@@ -10,10 +10,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ..dispatch.async_dispatcher import DRAIN_TIMEOUT
+from ..dispatch.holding import KnownLimits
 from ..hooks import HookSet
 from ..transport.aio import AsyncTransport
 from ..transport.user_sql import Database
-from .consumer import Consumer
+from .burst import wait_until_done
+from .consumer import Consumer, Shared
 from .heartbeat import Heartbeat
 from .highest_first import HighestFirstSource
 from .inbox_source import InboxSource
@@ -26,6 +28,7 @@ from .sources import MessageSource, QueueSource
 from .subscription import Subscription
 from .suspects import Quarantine
 from .threads import DaemonThreadPool, loop_processes
+from .trials import Trials
 
 if TYPE_CHECKING:
     from .worker import Worker
@@ -41,12 +44,16 @@ class WorkerRun:
 
     All methods must be called on the loop that created it.
 
+    Args:
+        burst: stop when no message is ready or running.
+
     Attributes:
         ready: set when the worker claims messages.
     """
 
-    def __init__(self, worker: Worker, transport: AsyncTransport[Any]) -> None:
+    def __init__(self, worker: Worker, transport: AsyncTransport[Any], *, burst: bool = False) -> None:
         self._worker = worker
+        self._is_burst = burst
         self.transport = transport
         self.loop: asyncio.AbstractEventLoop = asyncio.get_running_loop()
         loop_processes[self.loop] = os.getpid()
@@ -62,7 +69,9 @@ class WorkerRun:
         self._watching: asyncio.Task[None] | None = None
         self._error: BaseException | None = None
         self._threads = DaemonThreadPool(self.loop, f"rqfast-{worker.name}", self._count_discarded)
-        self._quarantine = Quarantine()
+        self._trials = Trials(transport.worker_api)
+        limits = KnownLimits(transport.worker_api.statements)
+        self._shared = Shared(self.hooks, self._threads, Quarantine(self._trials), limits, self._on_fatal)
         self.lease_renewer: LeaseRenewer = LeaseRenewer(transport)
 
     @property
@@ -91,11 +100,16 @@ class WorkerRun:
         for consumer in self.consumers:
             consumer.stop_claiming()
 
+    def start_nothing(self) -> None:
+        """Start no held message from now on. Any thread may call this, and `stop` must follow."""
+        for consumer in self.consumers:
+            consumer.held.is_closed = True
+
     def _on_fatal(self, error: BaseException) -> None:
         if self._error is None:
             self._error = error
             log.error("worker %r is stopping because of an error: %s", self._worker.name, error)
-        # Several slots may fail together. Calling stop() for each would stop the handlers at once.
+        # Several tasks may fail together. Calling stop() for each would stop the handlers at once.
         self._stop.set()
 
     def _count_discarded(self) -> None:
@@ -110,7 +124,10 @@ class WorkerRun:
         tasks: list[asyncio.Task[None]] = []
         try:
             await self._start_unless_stopped()
-            await self._stop.wait()
+            if self._is_burst and not self.stopping:
+                await self._work_until_done()
+            else:
+                await self._stop.wait()
         finally:
             tasks = await self._shut_down()
         for task in tasks:
@@ -119,6 +136,14 @@ class WorkerRun:
         if self._error is not None:
             raise self._error
         return self.counts
+
+    async def _work_until_done(self) -> None:
+        done = self.loop.create_task(wait_until_done(self.consumers))
+        try:
+            await self._wait_unless(self._stop, done)
+        finally:
+            done.cancel()
+        self._stop.set()
 
     # -- starting -----------------------------------------------------------------------------------------
 
@@ -170,8 +195,8 @@ class WorkerRun:
     def _describe(self) -> dict[str, Any]:
         """Return what operators see of this worker. See `WorkerInfo`."""
         counts = self.counts
-        calls = sum(consumer.handler_calls for consumer in self.consumers)
-        seconds = sum(consumer.handler_seconds for consumer in self.consumers)
+        calls = sum(consumer.settler.calls for consumer in self.consumers)
+        seconds = sum(consumer.settler.seconds for consumer in self.consumers)
         return {
             "name": self._worker.name,
             "version": self._worker.version,
@@ -182,7 +207,9 @@ class WorkerRun:
         }
 
     def _overdue(self) -> list[str]:
-        return sorted(one.overdue_text for consumer in self.consumers for one in consumer.active if one.is_overdue)
+        return sorted(
+            one.overdue_text for consumer in self.consumers for one in consumer.active.copy() if one.is_overdue
+        )
 
     def _make_consumer(self, subscription: Subscription) -> Consumer:
         worker, visibility = self._worker, subscription.visibility or self._worker.visibility
@@ -193,22 +220,13 @@ class WorkerRun:
                 self.transport,
                 subscription.selection,
                 min_priority=subscription.min_priority,
-                run=subscription.run is not None,
+                run=subscription.run,
                 **options,
             )
         else:
             source = InboxSource(subscription.address, self.transport, **options)
-        return Consumer(
-            subscription,
-            source,
-            concurrency=subscription.concurrency or worker.concurrency,
-            visibility=visibility,
-            hooks=self.hooks,
-            threads=self._threads,
-            quarantine=self._quarantine,
-            now=self.transport.worker_api.now,
-            on_fatal=self._on_fatal,
-        )
+        concurrency = subscription.concurrency or worker.concurrency
+        return Consumer(subscription, source, self._shared, concurrency=concurrency, visibility=visibility)
 
     async def _call_hooks(self, hooks: Sequence[Callable[..., Any]], timeout: float | None = None) -> None:
         """Call start-up or shutdown hooks.
@@ -243,9 +261,10 @@ class WorkerRun:
         await self._wait_unless(self._stop_now, ending)
         ending.cancel()
         for consumer in self.consumers:
-            consumer.cancel()
+            consumer.slots.cancel()
         await self._wait_ended(time.monotonic() + CANCEL_TIMEOUT)
         abandoned = await asyncio.gather(*(consumer.abandon() for consumer in self.consumers))
+        await self._trials.close(CANCEL_TIMEOUT)
         await self.lease_renewer.stop()
         self._threads.close()
         await self._heartbeat.stop(CANCEL_TIMEOUT)

@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
 from typing import Any
 
 from .._core import load_json
-from ..errors import InvalidMessage, LeaseLost, OutcomeUnknown, StatementError, Unavailable
+from ..errors import InvalidMessage, LeaseLost, StatementError
 from ..transport.operations import STEP_ADD
-from .delivery import MAX_BACKOFF, MIN_BACKOFF, Delivery, State
+from .delivery import Delivery
 from .effects import StepEffects
-
-log: logging.Logger = logging.getLogger("rqfast.worker")
 
 
 async def saved_results(delivery: Delivery) -> dict[str, Any]:
     """Return the results that this attempt and earlier ones have saved, by name."""
     if delivery.saved is None:
         # Even a first attempt can find some, because a sleep and a stopped worker do not count.
-        steps = await delivery.source.steps(delivery.message)
+        steps = await delivery.call_queue("read the steps", lambda: delivery.source.steps(delivery.message))
         if delivery.saved is None:
             delivery.saved = {name: step.result for name, step in steps.items()}
     return delivery.saved
@@ -33,7 +29,8 @@ async def save_step(delivery: Delivery, step: StepEffects, result: Any) -> None:
         LeaseLost: another worker may have the message now.
     """
     try:
-        result = await _commit(delivery, step, load_json(delivery.source.encode_step(step.name, result)))
+        stored = load_json(delivery.source.encode_step(step.name, result))
+        result = await delivery.call_queue(f"save step {step.name!r}", lambda: _commit(delivery, step, stored))
     except LeaseLost:
         delivery.lease_lost = True
         raise
@@ -45,21 +42,6 @@ async def save_step(delivery: Delivery, step: StepEffects, result: Any) -> None:
 
 
 async def _commit(delivery: Delivery, step: StepEffects, result: Any) -> Any:
-    backoff = MIN_BACKOFF
-    while True:
-        try:
-            return await _try_commit(delivery, step, result)
-        except (Unavailable, OutcomeUnknown) as error:
-            if delivery.state is State.FINISHED:
-                raise
-            log.warning(
-                "could not save step %r of %s, retrying: %s", step.name, delivery, error, extra=delivery.log_fields
-            )
-            await asyncio.sleep(backoff)
-            backoff = min(backoff * 2, MAX_BACKOFF)
-
-
-async def _try_commit(delivery: Delivery, step: StepEffects, result: Any) -> Any:
     source, message = delivery.source, delivery.message
     try:
         await source.save_step(message, step.name, result, step.publish, step.statements)

@@ -1,17 +1,22 @@
-"""Saves outcomes in the database, and unclaims messages."""
+"""Collects the outcomes of a subscription, and saves them together."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Coroutine, Iterable
+from asyncio import Future
+from collections import deque
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from ..errors import LeaseLost, OutcomeUnknown, RqfastError, Unavailable
-from .delivery import MAX_BACKOFF, MIN_BACKOFF, Delivery, State
+from ..errors import LeaseLost, OutcomeUnknown, RqfastError, SchemaError
+from .delivery import Delivery, State
 from .failures import FailurePolicy
 from .hook_events import EventEmitter
-from .outcomes import Counts, Dead, Outcome, Retry
+from .outages import OUTAGES
+from .outcomes import ACK, Counts, Dead, Outcome, Retry, Unclaim, is_plain_ack
 from .sources import REFUSALS, MessageSource
 from .subscription import Subscription
 
@@ -21,156 +26,290 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 class Settler:
     """Ends the messages of one subscription: saves their outcomes, or unclaims them.
 
-    All methods must be called on the worker's loop.
+    A settlement that meets an outage is sent again, before all later ones. All methods but `add_directly` must be
+    called on the worker's loop.
+
+    Args:
+        notify: called when there is something to send.
+        on_fatal: called with an error that a retry cannot fix.
 
     Attributes:
         active: the messages in work. The settler removes those that are finished.
         counts: what was done with the messages.
         failures: decides the outcome of failed messages.
-        tasks: what is done in the background, such as to unclaim messages.
+        calls, seconds: how many messages the handler has finished, and how long it took.
     """
 
     def __init__(
-        self, subscription: Subscription, source: MessageSource, visibility: float, events: EventEmitter
+        self,
+        subscription: Subscription,
+        source: MessageSource,
+        visibility: float,
+        events: EventEmitter,
+        notify: Callable[[], None],
+        on_fatal: Callable[[BaseException], None],
     ) -> None:
         self._name = subscription.name
         self._source = source
         self._visibility = visibility
         self._events = events
+        self._notify = notify
+        self._on_fatal = on_fatal
+        self._loop = asyncio.get_running_loop()
+        # A trigger of a user table chooses its own error text, which may look like that of a missing table.
+        self._outages = OUTAGES if subscription.inbox else (*OUTAGES, SchemaError)
+        self._unsent: deque[Delivery] = deque()
+        self._started: list[Delivery] = []
+        self._again: list[Delivery] = []
+        self._sent: dict[Future[Any], list[Delivery]] = {}
+        self._awaited: list[Future[Any]] = []
+        self._answered = asyncio.Event()
+        self._refusals: set[asyncio.Task[None]] = set()
+        self._waiters: dict[Delivery, Future[None]] = {}
+        self._error: RqfastError | None = None
+        self._repeated = 0
+        self._is_notified = False
         self.active: set[Delivery] = set()
         self.counts: Counts = Counts()
         self.failures: FailurePolicy = FailurePolicy(subscription, visibility, self.counts)
-        self.tasks: set[asyncio.Task[None]] = set()
+        self.calls: int = 0
+        self.seconds: float = 0.0
 
-    def start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run a coroutine in the background. A worker that stops waits for it."""
-        task = asyncio.create_task(work)
-        self.tasks.add(task)
-        task.add_done_callback(self.tasks.discard)
-        return task
+    @property
+    def is_idle(self) -> bool:
+        return not (self._unsent or self._again or self._sent or self._refusals)
 
-    def settle(self, delivery: Delivery, outcome: Outcome) -> Awaitable[bool]:
-        """Start to save an outcome. Await the result to finish it, and to know whether the message is done for good.
+    @property
+    def unfinished(self) -> int:
+        """How many settlements have failed so far. Their messages still take room."""
+        return self._repeated + len(self._refusals)
 
-        A claim that is started before that joins the request.
-        """
-        self.handled(delivery, outcome)
-        return self._finish_settling(delivery, outcome, self._submit(delivery, outcome))
+    # -- collecting ---------------------------------------------------------------------------------------
 
     def handled(self, delivery: Delivery, outcome: Outcome) -> None:
-        """Note that the handler of a message has ended."""
-        delivery.state = State.SETTLING
-        self._events.emit("handled", delivery, outcome)
+        """Note the outcome of a message. Call `add` to save it."""
+        delivery.state, delivery.outcome = State.SETTLING, outcome
+        if self._events.hooks.handled:
+            self._events.emit("handled", delivery, outcome)
 
-    def _submit(self, delivery: Delivery, outcome: Outcome) -> Awaitable[object] | Exception:
-        try:
-            if isinstance(outcome, Dead):
-                # A handler can also raise Dead itself when it has caught an exception.
-                caught = outcome.__cause__ if outcome.__suppress_context__ else outcome.__context__
-                cause = caught if delivery.error is None else delivery.error
-                if cause is not None:
-                    return self._source.dead_letter(
-                        delivery.message, outcome.reason, outcome.error, outcome.with_statements, cause
-                    )
-            return outcome.settle(self._source, delivery.message)
-        except Exception as error:
-            # The handler's outcome has an invalid message or statement.
-            return error
+    def add(self, delivery: Delivery) -> None:
+        """Save the outcome of a message with the next request."""
+        self._notify()
+        if self._events.hooks.handling and not is_plain_ack(delivery.outcome):
+            # Hooks add the trace of the current message to those that its outcome publishes.
+            self._started.append(delivery)
+            self._start_one(delivery)
+        else:
+            self._unsent.append(delivery)
 
-    async def _finish_settling(
-        self, delivery: Delivery, outcome: Outcome, pending: Awaitable[object] | Exception
-    ) -> bool:
-        may_be_settled = was_refused = False
-        backoff = MIN_BACKOFF
-        while True:
-            try:
-                if isinstance(pending, Exception):
-                    raise pending
-                await pending
-                break
-            except LeaseLost:
-                if may_be_settled:
-                    break  # An earlier try probably took effect: its outcome was unknown.
-                self.lose(delivery)
-                return False
-            except (Unavailable, OutcomeUnknown) as error:
-                may_be_settled = may_be_settled or isinstance(error, OutcomeUnknown)
-                log.warning("%s: could not save the outcome of %s, retrying: %s", self._name, delivery, error)
-                await asyncio.sleep(backoff)
-                backoff = min(backoff * 2, MAX_BACKOFF)
-            except Exception as error:
-                if not isinstance(error, REFUSALS) and outcome.is_empty:
-                    raise
-                if was_refused and isinstance(outcome, Retry):
-                    log.error(
-                        "%s: the database refuses every change of %s, retrying when its lease ends: %s",
-                        self._name, delivery, error,
-                    )  # fmt: skip
-                    break
-                outcome = await self._after_refusal(delivery, outcome, error, use_on_error=not was_refused)
-                was_refused = True
-            pending = self._submit(delivery, outcome)
-        self._settled(delivery, outcome)
-        return outcome.is_final
+    def add_directly(self, delivery: Delivery, notifies: bool) -> None:
+        """Like `add`, for a plain ack and in any thread."""
+        self._unsent.append(delivery)
+        if notifies and not self._is_notified:
+            self._is_notified = True
+            with suppress(RuntimeError):  # The loop is closed.
+                self._loop.call_soon_threadsafe(self._notify)
 
-    def _settled(self, delivery: Delivery, outcome: Outcome) -> None:
-        self._finish(delivery)
-        self.counts.add(outcome)
-        if outcome.is_final:
-            self.failures.forget(delivery)
-        self._events.emit("settled", delivery, outcome)
-
-    def ack_run(self, acks: list[tuple[Delivery, Outcome]]) -> Coroutine[Any, Any, None]:
-        """Start to acknowledge consecutive messages of a run together. Await the result to finish it.
-
-        A claim that is started before that joins the request.
-        """
-        return self._finish_acks(acks, self._source.ack_many([delivery.message for delivery, _ in acks]))
-
-    async def _finish_acks(self, acks: list[tuple[Delivery, Outcome]], pending: Awaitable[list[Any]]) -> None:
-        may_be_settled = False
-        backoff = MIN_BACKOFF
-        while True:
-            try:
-                lost = {id(message) for message in await pending}
-                break
-            except (Unavailable, OutcomeUnknown) as error:
-                may_be_settled = may_be_settled or isinstance(error, OutcomeUnknown)
-                log.warning(
-                    "%s: could not save the outcomes of %d messages of %r, retrying: %s",
-                    self._name, len(acks), acks[0][0].message.group_id, error,
-                )  # fmt: skip
-                await asyncio.sleep(backoff)
-                backoff = min(backoff * 2, MAX_BACKOFF)
-            pending = self._source.ack_many([delivery.message for delivery, _ in acks])
-        for delivery, outcome in acks:
-            if id(delivery.message) in lost and not may_be_settled:
-                self.lose(delivery)
-            else:
-                self._settled(delivery, outcome)
-
-    async def _after_refusal(
-        self, delivery: Delivery, outcome: Outcome, error: Exception, *, use_on_error: bool
-    ) -> Outcome:
-        """Return the next outcome to try after the database refused one.
+    def unclaim(self, deliveries: Iterable[Delivery], delay: float = 0.0) -> None:
+        """Return messages to their groups without counting the attempt. One of a run takes those after it with it.
 
         Args:
-            use_on_error: whether to call `on_error`. It is called once, because its outcome may be refused as well.
+            delay: how long the groups wait, in seconds. This is only for messages that no handler has seen.
         """
+        for delivery in deliveries:
+            if delivery.state is not State.FINISHED:
+                delivery.outcome = Unclaim(delay, was_seen=delivery.state is not State.CLAIMED)
+                self.finish(delivery)
+                self.add(delivery)
+
+    async def wait(self, delivery: Delivery) -> bool:
+        """Wait until a message is settled. Return whether it is done for good."""
+        if delivery.state is not State.FINISHED:
+            await self._waiters.setdefault(delivery, self._loop.create_future())
+        return delivery.outcome is not None and delivery.outcome.is_final and not delivery.lease_lost
+
+    # -- sending ------------------------------------------------------------------------------------------
+
+    def send(self) -> list[Delivery]:
+        """Start to save all outcomes, and return their messages. A claim that starts now joins their request."""
+        self._is_notified = False
+        new = [self._unsent.popleft() for _ in range(len(self._unsent))]
+        deliveries, self._repeated, self._again = self._again + new, len(self._again), []
+        acks = [one for one in deliveries if one.outcome is ACK or is_plain_ack(one.outcome)]
+        if acks:
+            self._start(acks, partial(self._source.ack_all, [one.message for one in acks]), self._on_acks)
+        for delivery in deliveries if len(acks) < len(deliveries) else ():
+            if not is_plain_ack(delivery.outcome):
+                self._start_one(delivery)
+        self._awaited = list(self._sent)
+        started, self._started = self._started, []
+        return started + new
+
+    def _start_one(self, delivery: Delivery) -> None:
+        self._start([delivery], partial(self._submit, delivery), self._on_one)
+
+    def _start(
+        self, deliveries: list[Delivery], submit: Callable[[], Future[Any]], on_done: Callable[[Future[Any]], None]
+    ) -> None:
+        try:
+            future = submit()
+        except Exception as error:
+            # The handler's outcome has an invalid message or statement, or the transport is closed.
+            for delivery in deliveries:
+                self._on_error(delivery, error)
+        else:
+            self._sent[future] = deliveries
+            future.add_done_callback(on_done)
+
+    def _submit(self, delivery: Delivery) -> Future[Any]:
+        outcome = delivery.outcome
+        assert outcome is not None
+        if isinstance(outcome, Dead):
+            # A handler can also raise Dead itself when it has caught an exception.
+            caught = outcome.__cause__ if outcome.__suppress_context__ else outcome.__context__
+            cause = caught if delivery.error is None else delivery.error
+            if cause is not None:
+                return self._source.dead_letter(
+                    delivery.message, outcome.reason, outcome.error, outcome.with_statements, cause
+                )
+        return outcome.settle(self._source, delivery.message)
+
+    async def sent(self) -> RqfastError | None:
+        """Wait for the results of `send`. If some settlements must be sent again, return why."""
+        while any(future in self._sent for future in self._awaited):
+            self._answered.clear()
+            await self._answered.wait()
+        self._awaited = []
+        error, self._error = self._error, None
+        if error is not None and self._again:
+            groups = {one.group_id for one in self._again}
+            of = repr(self._again[0].group_id) if len(groups) == 1 else f"{len(groups)} groups"
+            what = (
+                f"outcomes of {len(self._again)} messages of {of}"
+                if self._again[1:]
+                else f"outcome of {self._again[0]}"
+            )
+            log.warning("%s: could not save the %s, retrying: %s", self._name, what, error)
+        return error
+
+    def close(self) -> None:
+        """Give up the settlements that are left."""
+        left = [*self._again, *self._unsent, *(one for sent in self._sent.values() for one in sent)]
+        for pending in (*self._refusals, *self._sent):
+            pending.cancel()
+        self._sent.clear()
+        if left:
+            log.warning(
+                "%s: could not return %s to its group, its lease ends in %.1f s%s: the database did not answer",
+                self._name, left[0], left[0].message.remaining(),
+                f" (and so do those of {len(left) - 1} more messages)" if left[1:] else "",
+            )  # fmt: skip
+
+    # -- results ------------------------------------------------------------------------------------------
+
+    def _take_answered(self, future: Future[Any]) -> list[Delivery]:
+        self._answered.set()
+        if self._repeated:
+            self._notify()  # There may be room again.
+        return self._sent.pop(future, [])
+
+    def _on_acks(self, future: Future[list[BaseException | None]]) -> None:
+        deliveries = self._take_answered(future)
+        results = [_cancelled()] * len(deliveries) if future.cancelled() else future.result()
+        for delivery, error in zip(deliveries, results, strict=False):
+            if error is None:
+                self._settled(delivery)
+            else:
+                self._on_error(delivery, error)
+
+    def _on_one(self, future: Future[Any]) -> None:
+        error = _cancelled() if future.cancelled() else future.exception()
+        for delivery in self._take_answered(future):
+            if error is None:
+                self._settled(delivery)
+            else:
+                self._on_error(delivery, error)
+
+    def _settled(self, delivery: Delivery) -> None:
+        outcome = delivery.outcome
+        assert outcome is not None
+        if type(outcome) is Unclaim:
+            self.counts.given_back += outcome.was_seen
+            return
+        self.finish(delivery)
+        self.counts.add(outcome)
+        self.calls += 1
+        self.seconds += delivery.duration
+        if outcome.is_final:
+            self.failures.forget(delivery)
+        if self._events.hooks.settled:
+            self._events.emit("settled", delivery, outcome)
+
+    def _on_error(self, delivery: Delivery, error: BaseException) -> None:
+        outcome = delivery.outcome
+        assert outcome is not None
+        if isinstance(error, asyncio.CancelledError):
+            error = _cancelled()
+        if isinstance(error, LeaseLost):
+            if delivery.may_be_settled:
+                self._settled(delivery)  # An earlier try probably took effect: its outcome was unknown.
+            elif type(outcome) is Unclaim:
+                self.counts.lost += outcome.was_seen
+            else:
+                self.lose(delivery)
+        elif isinstance(error, RqfastError) and isinstance(error, self._outages):
+            delivery.may_be_settled = delivery.may_be_settled or isinstance(error, OutcomeUnknown)
+            self._again.append(delivery)
+            self._error = error
+            self._notify()
+        elif type(outcome) is Unclaim:
+            log.warning(
+                "%s: could not return %s to its group, its lease ends in %.1f s: %s",
+                self._name, delivery, delivery.message.remaining(), error,
+            )  # fmt: skip
+        elif not isinstance(error, REFUSALS) and outcome.is_empty:
+            self.finish(delivery)
+            self._on_fatal(error)
+        elif delivery.was_refused and isinstance(outcome, Retry):
+            log.error(
+                "%s: the database refuses every change of %s, retrying when its lease ends: %s",
+                self._name, delivery, error,
+            )  # fmt: skip
+            self._settled(delivery)
+        else:
+            task = self._loop.create_task(self._after_refusal(delivery, outcome, error))
+            self._refusals.add(task)
+            task.add_done_callback(partial(self._on_refusal_handled, delivery))
+
+    async def _after_refusal(self, delivery: Delivery, outcome: Outcome, error: BaseException) -> None:
+        """Choose the next outcome to try. `on_error` is called once, because its outcome may be refused as well."""
         if isinstance(outcome, Dead) and outcome.is_empty:
             log.error(
                 "%s: cannot move %s to the dead letters, retrying in %g s: %s",
                 self._name, delivery, self._visibility, error,
             )  # fmt: skip
-            return Retry(self._visibility)
-        return self.failures.finalize(delivery, await self.failures.failed(delivery, error, use_on_error=use_on_error))
+            delivery.outcome = Retry(self._visibility)
+        else:
+            outcome = await self.failures.failed(delivery, error, use_on_error=not delivery.was_refused)
+            delivery.outcome = self.failures.finalize(delivery, outcome)
+
+    def _on_refusal_handled(self, delivery: Delivery, task: asyncio.Task[None]) -> None:
+        self._refusals.discard(task)
+        delivery.was_refused = True
+        if task.cancelled():
+            self.unclaim([delivery])
+        elif (error := task.exception()) is not None:
+            self.unclaim([delivery])
+            self._on_fatal(error)
+        else:
+            self.add(delivery)
 
     def lose(self, delivery: Delivery) -> None:
         """Finish a message whose lease was lost."""
         if delivery.state is State.FINISHED:
             return
         delivery.lease_lost = True
-        self._finish(delivery)
+        self.finish(delivery)
         self.counts.lost += 1
         log.warning(
             "%s: lost the lease of %s; the handler's result was discarded. Another worker took the message or an "
@@ -179,35 +318,13 @@ class Settler:
         )  # fmt: skip
         self._events.emit("lost", delivery)
 
-    def _finish(self, delivery: Delivery) -> None:
+    def finish(self, delivery: Delivery) -> None:
+        """Note that a message is no longer in work."""
         delivery.state = State.FINISHED
         self.active.discard(delivery)
+        if self._waiters and (waiter := self._waiters.pop(delivery, None)) and not waiter.done():
+            waiter.set_result(None)
 
-    async def unclaim(self, deliveries: Iterable[Delivery]) -> None:
-        """Unclaim messages and wait until that is done. They stay in their groups, and the attempt does not count."""
-        tasks = self.start_unclaim(deliveries)
-        if tasks:
-            # Unlike gather(), this does not cancel the tasks when the handler is cancelled.
-            await asyncio.wait(tasks)
 
-    def start_unclaim(self, deliveries: Iterable[Delivery]) -> list[asyncio.Task[None]]:
-        """Start to unclaim messages. Return the tasks that do it. A message of a run takes those after it with it."""
-        tasks = []
-        for delivery in deliveries:
-            if delivery.state is not State.FINISHED:
-                was_active, is_unused = delivery in self.active, delivery.state is State.CLAIMED
-                self._finish(delivery)
-                tasks.append(self.start(self._unclaim(delivery, was_active, is_unused)))
-        return tasks
-
-    async def _unclaim(self, delivery: Delivery, was_active: bool, is_unused: bool) -> None:
-        try:
-            await (self._source.unclaim_unused if is_unused else self._source.unclaim)(delivery.message)
-            self.counts.given_back += was_active
-        except LeaseLost:
-            self.counts.lost += was_active
-        except (RqfastError, asyncio.CancelledError) as error:
-            log.warning(
-                "%s: could not return %s to its group, its lease ends in %.1f s: %s",
-                self._name, delivery, delivery.message.remaining(), str(error) or "the database did not answer",
-            )  # fmt: skip
+def _cancelled() -> OutcomeUnknown:
+    return OutcomeUnknown("other code has cancelled the request")

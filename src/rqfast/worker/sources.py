@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import logging
-from asyncio import Future
-from collections.abc import Sequence
+from asyncio import CancelledError, Future, gather
+from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from typing import Any, Protocol
 
-from .._core import ClaimFuture, Lease, has_expired
-from ..dispatch.claim_ahead import urgent_prefixes_query
+from .._core import MAX_RUNS, Claim, Lease
+from ..backends.base import Query
 from ..errors import RqfastError, SchemaError, StatementError
 from ..group_filter import GroupFilter
 from ..messages import Message, PublishItem, Step
@@ -40,14 +40,24 @@ class MessageSource(Protocol):
 
     Attributes:
         name: the name of the queue or the table, for hooks.
+        now: returns the queue's time, in seconds since 1970.
     """
 
     name: str
+    now: Callable[[], float]
     _api: WorkerApi
 
-    def now(self) -> float:
-        """Return the queue's time, in seconds since 1970."""
-        return self._api.now()
+    @property
+    def has_own_decoder(self) -> bool:
+        """Whether `decode` calls a function of the user."""
+        return self._api.has_own_decoder
+
+    def has_failed_since(self, moment: float) -> bool:
+        """Return whether a call has met an outage since this monotonic time."""
+        return self._api.has_failed_since(moment)
+
+    def query(self, query: Query[None]) -> Awaitable[None]:
+        return self._api.query(query)
 
     def time_of_day(self) -> float:
         """Return the time that dates refer to. Unlike the queue's time, it follows corrections of the clock."""
@@ -65,26 +75,18 @@ class MessageSource(Protocol):
         """
         return  # The queue's tables were checked when the transport was opened.
 
-    def claim(self, limit: int, *, waits: bool = True) -> ClaimFuture:
-        """Claim up to `limit` messages.
+    def claim(self, limit: int, *, waits: bool = True) -> Awaitable[list[Any]]:
+        """Claim up to `limit` messages or runs. Await the result at once. The messages of a run follow each other.
 
-        The result is a single message or None if the limit is 1 and the source is a queue and serves all groups.
-        Otherwise it is a list, which may be empty.
-
-        The claim shares a request with the settlements of the same loop iteration. Messages that nobody takes from the
-        future are unclaimed.
+        The claim shares a request with the settlements of the same loop iteration. If the caller is cancelled, the
+        messages are unclaimed.
 
         Args:
-            waits: wait for messages if there are none.
+            waits: if there are no messages, wait for some, or until `end_wait`.
         """
 
-    async def urgent_prefixes(self) -> tuple[str, ...]:
-        """Return the prefixes of the groups whose messages must start soon after their claim, or go back."""
-        return ()
-
-    def has_expired(self, message: Any) -> bool:
-        """Return whether a claimed message has expired before any handler saw it. It must then be unclaimed."""
-        return False
+    def end_wait(self) -> None:
+        """Let a claim that waits return nothing. If its request is under way, it still gets what that finds."""
 
     def decode(self, message: Any) -> Any:
         """Return the payload, decoded by the transport's decoder."""
@@ -94,9 +96,9 @@ class MessageSource(Protocol):
     ) -> Future[Any]:
         """Remove a message. Publish messages and run statements in the same transaction."""
 
-    def ack_many(self, messages: Sequence[Any]) -> Future[list[Any]]:
-        """Remove consecutive messages of a run. Return those whose lease was lost."""
-        raise RqfastError("only messages of the queue have runs")
+    def ack_all(self, messages: list[Any]) -> Future[list[BaseException | None]]:
+        """Remove messages. The result has None or the error for each."""
+        return gather(*map(self.ack, messages), return_exceptions=True)
 
     def nack(self, message: Any, delay: float, error: str | None, count: bool) -> Future[Any]:
         """Return a message to the head of its group. The group waits for `delay` seconds.
@@ -126,19 +128,14 @@ class MessageSource(Protocol):
     def unclaim(self, message: Any) -> Future[Any]:
         """Return a message to its place in the group. The attempt does not count."""
 
-    def unclaim_unused(self, message: Any) -> Future[Any]:
-        """Unclaim a message that no handler has seen."""
-        return self.unclaim(message)
+    def unclaim_unused(self, message: Any, delay: float = 0.0) -> Future[Any]:
+        """Unclaim a message that no handler has seen. Its group waits for `delay` seconds."""
 
     def may_be_interrupted(self, message: Any) -> bool:
         """Return whether `interrupted` must be asked about a claimed message."""
 
-    async def interrupted(self, messages: Sequence[Any]) -> list[Any]:
-        """Return the messages whose previous attempt ended without an outcome, as in a crash."""
-
-    def postpone(self, message: Any, delay: float) -> Future[Any]:
-        """Unclaim an interrupted message. Its group waits for `delay` seconds."""
-        return self.nack(message, delay, None, False)
+    async def interrupted(self, messages: Sequence[Any]) -> set[Any]:
+        """Return the ids of the messages whose previous attempt ended without an outcome, as in a crash."""
 
     def extend(self, messages: Sequence[Any], visibility: float) -> Future[list[Any]]:
         """Extend leases to `visibility` seconds from now. Return the messages whose lease was lost."""
@@ -173,7 +170,7 @@ class QueueSource(MessageSource):
 
     Args:
         groups: which groups to claim from.
-        run: whether a claim gets consecutive messages of one group. Otherwise, they belong to different groups.
+        run: how many consecutive messages of a group a claim gets at most. By default, only the first one.
         dead_letter: a group for dead letters. With True or None, they go to the dead-letter table of the queue.
     """
 
@@ -185,36 +182,59 @@ class QueueSource(MessageSource):
         worker_id: str,
         visibility: float,
         min_priority: int = 0,
-        run: bool = False,
+        run: int | None = None,
         dead_letter: Any = None,
     ) -> None:
         self.name: str = transport.worker_api.queue or ""
         self._transport = transport
         self._api = transport.worker_api
+        self.now = self._api.now
         self._groups = groups.encoded
         self._worker_id = worker_id
         self._visibility = visibility
         self._min_priority = min_priority
         self._run = run
         self._dead_letter = dead_letter
+        self._waiting: list[Claim] = []
 
-    def claim(self, limit: int, *, waits: bool = True) -> Any:
-        worker_id, visibility, min_priority = self._worker_id, self._visibility, self._min_priority
-        if self._run or self._groups is not None:
-            return self._api.claim_among(
-                self._groups, worker_id, visibility, limit, min_priority, run=self._run, waits=waits
-            )
-        wait = None if waits else 0
-        if limit == 1:
-            return self._transport.claim(worker_id, visibility, min_priority, wait=wait)
-        return self._transport.claim_many(worker_id, visibility, limit, min_priority, wait=wait)
+    async def claim(self, limit: int, *, waits: bool = True) -> list[Lease[Any]]:
+        return await self._claim(limit, self._min_priority, waits)
 
-    async def urgent_prefixes(self) -> tuple[str, ...]:
-        query = urgent_prefixes_query(self._api.statements)
-        return query.answer(await self._api.read(query.names, query.statements))
+    async def _claim(self, limit: int, min_priority: int, waits: bool) -> list[Lease[Any]]:
+        # Each run needs a claim of its own.
+        count, size = (min(limit, MAX_RUNS), self._run) if self._run else (1, limit)
+        arguments = self._worker_id, self._visibility, min_priority, size, True, bool(self._run), self._groups
+        claims = [Claim(*arguments) for _ in range(count)]
+        futures = [self._api.claim(claim, waits=waits) for claim in claims]
+        self._waiting = claims if waits else []
+        if waits and count > 1:
+            for future in futures:
+                future.add_done_callback(lambda _: self._end(claims))
+        leases: list[Lease[Any]] = []
+        failure = None
+        try:
+            for future in futures:
+                try:
+                    leases += await future
+                except RqfastError as error:
+                    failure = error
+        except CancelledError:
+            self._api.unclaim_soon(leases)
+            for future in futures:
+                future.drop()
+            raise
+        finally:
+            self._waiting = []
+        if failure is not None and not leases:
+            raise failure
+        return leases
 
-    def has_expired(self, message: Lease[Any]) -> bool:
-        return has_expired(message)
+    def end_wait(self) -> None:
+        self._end(self._waiting)
+
+    def _end(self, claims: list[Claim]) -> None:
+        while claims:
+            self._api.end_wait(claims.pop())
 
     def decode(self, message: Lease[Any]) -> Any:
         return message.event
@@ -229,8 +249,8 @@ class QueueSource(MessageSource):
             return self._transport.ack(message, publish=publish, with_statements=with_statements)
         return self._transport.ack(message)
 
-    def ack_many(self, messages: Sequence[Lease[Any]]) -> Future[list[Any]]:
-        return self._transport.ack_many(messages)
+    def ack_all(self, messages: list[Lease[Any]]) -> Future[list[BaseException | None]]:
+        return self._api.ack_all(messages)
 
     def nack(self, message: Lease[Any], delay: float, error: str | None, count: bool) -> Future[Any]:
         return self._api.nack(message, delay, error, count)
@@ -273,16 +293,16 @@ class QueueSource(MessageSource):
         # A handler has seen it and may have finished steps, so it must not expire any more.
         return self._api.nack(message, 0.0, None, count=False)
 
-    def unclaim_unused(self, message: Lease[Any]) -> Future[Any]:
-        return self._api.unclaim_unused(message)
+    def unclaim_unused(self, message: Lease[Any], delay: float = 0.0) -> Future[Any]:
+        return self._api.unclaim_unused(message, delay)
 
     def may_be_interrupted(self, message: Lease[Any]) -> bool:
         return message.attempts > 1
 
-    async def interrupted(self, messages: Sequence[Lease[Any]]) -> list[Lease[Any]]:
-        sql = self._api.statements.operate["interrupted"]
-        found = await self._api.read(["interrupted"] * len(messages), [[sql, one.seq] for one in messages])
-        return [message for message, rows in zip(messages, found, strict=True) if rows]
+    async def interrupted(self, messages: Sequence[Lease[Any]]) -> set[int]:
+        statement = [self._api.statements.operate["interrupted"], str([one.seq for one in messages])]
+        [rows] = await self._api.read(["interrupted"], [statement])
+        return {row[0] for row in rows}
 
     def extend(self, messages: Sequence[Lease[Any]], visibility: float) -> Future[list[Any]]:
         return self._transport.extend_many(messages, visibility)

@@ -10,14 +10,14 @@ from copy import deepcopy
 from dataclasses import dataclass
 from functools import partial
 from inspect import CORO_CREATED, getcoroutinestate, isawaitable, iscoroutinefunction
-from threading import RLock
+from threading import Lock, RLock
 from typing import Any
 
 from .._core import check_id
 from ..errors import RqfastError
 from ..text import describe_for_log
 from .delivery import Delivery
-from .effects import RunningSteps, StepEffects
+from .effects import RunningSteps, StepEffects, enter_handler
 from .outcomes import HandlerAsleep, Sleep
 from .saved_steps import save_step, saved_results
 from .threads import current_task, run_on_loop
@@ -54,6 +54,47 @@ class StepCall(StepEffects):
             return False  # Arrays, for example, cannot be compared like this.
 
 
+class HandlerCall:
+    """One call of a handler. Most have no steps, so it creates `steps` on first use. Any thread may use it.
+
+    Attributes:
+        task: the task that runs the handler's coroutine, if it has one.
+    """
+
+    __slots__ = ("_is_over", "_steps", "loop", "task")
+
+    # Two threads of a handler may start their first steps at once.
+    _lock = Lock()
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = loop
+        self.task: asyncio.Task[Any] | None = None
+        self._steps: Steps | None = None
+        self._is_over = False
+
+    def enter(self) -> None:
+        enter_handler(self)
+
+    @property
+    def steps(self) -> Steps:
+        if self._steps is None:
+            return self._create_steps()
+        return self._steps
+
+    def _create_steps(self) -> Steps:
+        with self._lock:
+            self._steps = self._steps or Steps(self)
+            if self._is_over:
+                self._steps.cancel()
+            return self._steps
+
+    def end_if_unused(self) -> bool:
+        """Return True if it has no steps. Then it refuses later ones."""
+        with self._lock:
+            self._is_over = self._steps is None
+        return self._is_over
+
+
 class Steps(RunningSteps):
     """The steps and sleeps of one call of a handler. Any thread and any event loop may start them.
 
@@ -61,15 +102,14 @@ class Steps(RunningSteps):
     is cancelled does not interrupt the latter.
 
     Attributes:
-        handler: the task that runs the handler's coroutine, if it has one.
         asleep: the sleep that has ended the handler.
     """
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.handler: asyncio.Task[Any] | None = None
+    def __init__(self, call: HandlerCall) -> None:
+        super().__init__(call)
+        self._handler = call
         self.asleep: Sleep | None = None
-        self._loop = asyncio.get_running_loop()
+        self._loop = call.loop
         self._open_lock = RLock()
         self._open: dict[StepCall, int] = {}
         self._calls: dict[tuple[Delivery, str], StepCall] = {}
@@ -169,7 +209,7 @@ class Steps(RunningSteps):
     def _interruption(self) -> BaseException:
         """Return the exception for code that must not continue, because the attempt is over."""
         task = current_task()
-        is_other_task = task is not None and task.get_loop() is self._loop and task is not self.handler
+        is_other_task = task is not None and task.get_loop() is self._loop and task is not self._handler.task
         return asyncio.CancelledError() if self.asleep is None or is_other_task else HandlerAsleep(self.asleep)
 
     # -- steps --------------------------------------------------------------------------------------------
@@ -306,9 +346,10 @@ class Steps(RunningSteps):
         self.asleep = Sleep(first.name, seconds)
         self._longer_sleeps = {step: end for step, end in self._sleeps.items() if step is not first}
         self._close()
-        if self.handler is not None and all(step.task is not self.handler for step in self._sleeps):
+        handler = self._handler.task
+        if handler is not None and all(step.task is not handler for step in self._sleeps):
             # asyncio.wait() and gather(return_exceptions=True) would not pass an exception on to the handler.
-            self.handler.cancel()
+            handler.cancel()
 
     # -- the end ------------------------------------------------------------------------------------------
 

@@ -6,8 +6,8 @@ import functools
 import inspect
 import types
 import typing
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any, NamedTuple, TypedDict
 
 from .. import validation
 from ..errors import ConfigError
@@ -20,10 +20,37 @@ from .context import Context
 from .outcomes import HandlerResult, Outcome
 from .payloads import Decoder, decoder_of
 
-# Each prefetched message has a task and a claim of its own.
 MAX_PREFETCH = 10_000
 
 POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+
+
+class JobOptions(TypedDict, total=False):
+    """The options of `Subscription` that `Worker.every` passes on."""
+
+    min_priority: int
+    concurrency: int | None
+    visibility: Duration | None
+    batch: int | None
+    run: int | None
+    prefetch: int | None
+    max_attempts: int | None
+    dead_letter: bool | str | Inbox | None
+    backoff: Backoff | None
+    timeout: Duration | None
+    on_error: Callable[[BaseException, Context], Outcome | Awaitable[Outcome | None] | None] | None
+    on_undecodable: Outcome | None
+    transactional: bool
+
+
+class SubscriptionOptions(JobOptions, total=False):
+    """The options of `Subscription`."""
+
+    group: str | None
+    groups: Iterable[str] | None
+    prefix: str | None
+    decode: Callable[[str], Any] | None
+    name: str | None
 
 
 class Subscription(OldSubscription):
@@ -46,8 +73,8 @@ class Subscription(OldSubscription):
             gets one message, not a list.
         run: how many consecutive messages of one group are claimed at most. The handler gets them one after the other,
             and they are acknowledged together. This is for busy groups. By default, each message is claimed alone.
-        prefetch: how many more messages, of other groups, are claimed while the handlers run. Handlers then do not wait
-            for commits. This is for quick handlers. By default, a message is only claimed for a free handler.
+        prefetch: how many more messages, of other groups, are claimed while the handlers run. With 0, a message is only
+            claimed for a free handler. By default, the worker holds what its handlers finish in about 50 ms.
         max_attempts: after how many deliveries a failing message goes to `dead_letter`.
         dead_letter: where such messages go. True means the dead letters of the queue, a str another group, and an
             `Inbox` a table with the same columns.
@@ -107,6 +134,7 @@ class Subscription(OldSubscription):
         self.batch: int | None = _optional_count(batch, "batch")
         self.run: int | None = _optional_count(run, "run")
         self.prefetch: int = _checked_prefetch(prefetch)
+        self._adapts = prefetch is None
         self.max_attempts: int | None = _optional_count(max_attempts, "max_attempts")
         self.dead_letter: Any = None if dead_letter is False else dead_letter
         self.backoff = backoff
@@ -118,6 +146,7 @@ class Subscription(OldSubscription):
         self._check_options()
         self._check_dead_letter()
         self.decoder: Decoder | None = self._decoder(decode)
+        self._has_own_decoder = decode is not None
 
     def _address(self, source: Any) -> Address | None:
         if source is None:

@@ -29,7 +29,7 @@ class DaemonThreadPool:
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str, on_discarded: Callable[[], None]) -> None:
-        self._loop = loop
+        self.loop = loop
         self._name = name
         self._on_discarded = on_discarded
         self._work: queue.SimpleQueue[tuple[asyncio.Future[Any], Callable[[], Any]] | None] = queue.SimpleQueue()
@@ -38,7 +38,7 @@ class DaemonThreadPool:
 
     def run(self, work: Callable[[], Any]) -> asyncio.Future[Any]:
         """Run a function in a copy of the caller's context. Return the future of its result."""
-        future: asyncio.Future[Any] = self._loop.create_future()
+        future: asyncio.Future[Any] = self.loop.create_future()
         if not self._idle.acquire(blocking=False):
             self._count += 1
             threading.Thread(target=self._serve, name=f"{self._name}-{self._count}", daemon=True).start()
@@ -60,7 +60,7 @@ class DaemonThreadPool:
             # Count this thread as idle first, because the caller may start the next function at once.
             self._idle.release()
             try:
-                self._loop.call_soon_threadsafe(self._resolve, future, result, error)
+                self.loop.call_soon_threadsafe(self._resolve, future, result, error)
             except RuntimeError:
                 return  # The loop is closed.
             del item, future, work, result, error
@@ -71,9 +71,7 @@ class DaemonThreadPool:
         elif error is None:
             future.set_result(result)
         else:
-            future.set_exception(
-                HandlerStopIteration(error) if isinstance(error, StopIteration | GeneratorExit) else error
-            )
+            future.set_exception(for_future(error))
 
     def close(self) -> None:
         """End idle threads now, and the others when their functions return."""
@@ -86,6 +84,11 @@ class HandlerStopIteration(RuntimeError):
 
     def __init__(self, error: BaseException) -> None:
         super().__init__(f"the handler raised {error!r}")
+
+
+def for_future(error: BaseException) -> BaseException:
+    """Return the error of a plain function in a form that futures and coroutines can raise."""
+    return HandlerStopIteration(error) if isinstance(error, StopIteration | GeneratorExit) else error
 
 
 def current_task() -> asyncio.Task[Any] | None:

@@ -10,7 +10,7 @@ import os
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import timedelta, tzinfo
-from typing import Any, TypeVar
+from typing import Any, TypeVar, Unpack
 
 from .. import validation
 from ..database_url import parse_database_url
@@ -26,12 +26,13 @@ from ..transport.aio import AsyncTransport, PendingConnection
 from ..transport.connect import connect_async
 from ..transport.rqlite import RQLITE_OPTIONS
 from ..transport.sqlite import SQLITE_OPTIONS
+from ..transport.types import WorkerOptions
 from .failures import is_task_cancelled
 from .outcomes import Counts, HandlerResult
 from .run import WorkerRun
 from .schedules import Schedule, with_payload
 from .signals import stop_on_signals
-from .subscription import Subscription, name_of
+from .subscription import JobOptions, Subscription, SubscriptionOptions, name_of
 from .threads import run_on_loop
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
@@ -42,7 +43,6 @@ H = TypeVar("H", bound=Callable[..., HandlerResult | Awaitable[HandlerResult]])
 # These options belong to the queue, not to the connection.
 QUEUE_OPTIONS = ("queue", "encode", "decode")
 
-SUBSCRIPTION_OPTIONS = frozenset(inspect.signature(Subscription).parameters) - {"source", "handler"}
 TRANSPORT_OPTIONS = frozenset(TransportOptions.__dataclass_fields__) | {*RQLITE_OPTIONS, *SQLITE_OPTIONS} | {
     "timeout", "connect_retries", "retry_delay",
 }  # fmt: skip
@@ -97,7 +97,7 @@ class Worker(OldWorker):
         visibility: Duration = 30.0,
         grace: Duration = 10.0,
         hooks: Iterable[Hooks] = (),
-        **options: Any,
+        **options: Unpack[WorkerOptions],
     ) -> None:
         url_or_transport, options = redact_url(url_or_transport), redact_options(options)
         self._url_or_transport = url_or_transport
@@ -143,7 +143,7 @@ class Worker(OldWorker):
 
     # -- declaring ----------------------------------------------------------------------------------------
 
-    def subscriber(self, source: Any = None, **options: Any) -> Callable[[H], H]:
+    def subscriber(self, source: Any = None, **options: Unpack[SubscriptionOptions]) -> Callable[[H], H]:
         """Declare a function as a handler. See `Subscription` for the arguments.
 
         The function itself is not changed. Its subscription is the last one in `worker.subscriptions`.
@@ -154,7 +154,7 @@ class Worker(OldWorker):
 
         if inspect.isroutine(source):
             raise ConfigError("@worker.subscriber() needs its parentheses, even without arguments")
-        reject_unknown_options("a subscription", options, SUBSCRIPTION_OPTIONS)
+        reject_unknown_options("a subscription", options, SubscriptionOptions.__annotations__)
 
         def declare(handler: H) -> H:
             self.add(Subscription(source, handler, **options))
@@ -171,7 +171,7 @@ class Worker(OldWorker):
         event: Any = None,
         catch_up: str = "last",
         name: str | None = None,
-        **options: Any,
+        **options: Unpack[JobOptions],
     ) -> Callable[[H], H]:
         """Call a function again and again, each time in one worker only.
 
@@ -194,7 +194,7 @@ class Worker(OldWorker):
             ... async def nightly_report() -> None:
             ...     await send(await report())
         """
-        reject_unknown_options("a periodic job", options, SUBSCRIPTION_OPTIONS - {"groups", "prefix", "decode"})
+        reject_unknown_options("a periodic job", options, {*JobOptions.__annotations__, "group", "name"})
         try:
             rule = Rule.of(when, tz, catch_up, self.name)
         except (TypeError, InvalidMessage) as error:
@@ -286,8 +286,12 @@ class Worker(OldWorker):
 
     # -- running ------------------------------------------------------------------------------------------
 
-    def run(self) -> Counts:
+    def run(self, *, burst: bool = False) -> Counts:
         """Run until SIGTERM, SIGINT or `stop()`. A second signal stops at once.
+
+        Args:
+            burst: also end when no message of the subscriptions is ready or running in this worker. It does not wait
+                for messages that are due later.
 
         Returns:
             What the worker did.
@@ -302,7 +306,7 @@ class Worker(OldWorker):
         try:
             asyncio.set_event_loop(loop)
             with stop_on_signals(loop, self._on_signal):
-                return loop.run_until_complete(self.serve())
+                return loop.run_until_complete(self.serve(burst=burst) if burst else self.serve())
         finally:
             _cancel_remaining_tasks(loop)
             asyncio.set_event_loop(None)
@@ -316,27 +320,31 @@ class Worker(OldWorker):
         if not self.subscriptions:
             raise ConfigError(f"worker {self.name!r} has no subscription; declare one with @worker.subscriber(...)")
 
-    async def serve(self) -> Counts:
+    async def serve(self, *, burst: bool = False) -> Counts:
         """Run on the current event loop until `stop()`. If the task is cancelled, the worker stops first.
 
         This does not handle signals.
+
+        Args:
+            burst: see `run`.
 
         Returns:
             What the worker did.
         """
         self._require_subscriptions()
+        validation.boolean(burst, "burst")
         with self._lock:
             self._require_stopped()
             self._starting, self._connected = True, False
             self._stop_requested = any(task is not asyncio.current_task() for task in self._early_stops)
         try:
             if isinstance(self._url_or_transport, AsyncTransport):
-                return await self._serve_on(self._url_or_transport)
+                return await self._serve_on(self._url_or_transport, burst)
             transport = await self._connect(self._url_or_transport)
             if transport is None:
                 return Counts()
             async with transport:
-                return await self._serve_on(transport)
+                return await self._serve_on(transport, burst)
         finally:
             with self._lock:
                 self._starting, self._closing = False, None
@@ -382,8 +390,8 @@ class Worker(OldWorker):
             if self._run is run:
                 self._run = None
 
-    async def _serve_on(self, transport: AsyncTransport[Any]) -> Counts:
-        run = WorkerRun(self, transport)
+    async def _serve_on(self, transport: AsyncTransport[Any], burst: bool) -> Counts:
+        run = WorkerRun(self, transport, burst=burst)
         with self._lock:
             self._run, self._connected = run, True
             if self._stop_requested:
@@ -430,6 +438,7 @@ class Worker(OldWorker):
                 if self._closing is not None:
                     self._closing.worker_api.close_within(CANCEL_TIMEOUT)
                 return
+        run.start_nothing()
         try:
             run.loop.call_soon_threadsafe(run.stop)
         except RuntimeError:

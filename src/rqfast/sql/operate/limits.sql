@@ -102,10 +102,10 @@ BEGIN
     SELECT RAISE(IGNORE);
 END
 
--- name: urgent_prefixes
--- The groups whose prefetched messages must not wait for long. A rate counts claims, so messages that pile up in a
--- worker would start faster than it allows. While the queue is paused, this applies to all groups.
-SELECT prefix FROM {limits} WHERE claims IS NOT NULL UNION ALL SELECT '' FROM {state} WHERE paused
+-- name: limited_prefixes
+-- The groups whose leases should not be held ahead, and whether that is urgent. A rate counts claims, so messages that
+-- pile up in a client would start faster than it allows. While the queue is paused, it is urgent for all groups.
+SELECT prefix,claims IS NOT NULL FROM {limits} UNION ALL SELECT '',1 FROM {state} WHERE paused
 
 -- name: lines_due
 -- parameters: after, until

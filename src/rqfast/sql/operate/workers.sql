@@ -53,8 +53,3 @@ WHERE max(g.priority,0)||g.group_id NOT IN (SELECT value FROM json_each(:names))
     AND NOT EXISTS(SELECT 1 FROM chosen WHERE g.group_id>=low AND g.group_id<high AND max(g.priority,0)>=least)
     AND {unheld} AND (SELECT k.due {head})<={look_at}
 ORDER BY g.group_id LIMIT :count
-
--- name: interrupted
--- parameters: seq
--- Finds a claimed message if its previous attempt ended without an outcome. Older workers leave only their error.
-SELECT 1 FROM {messages} WHERE seq=:seq AND ifnull(retried<>attempts-1,error IS NULL)

@@ -51,6 +51,7 @@ ON CONFLICT(seq) DO UPDATE SET
     event=iif({replaces},NEW.event,event),
     headers=iif({replaces},NEW.headers,headers),
     attempts=iif({replaces},0,attempts),
+    retried=iif({replaces},NULL,retried),
     error=iif({replaces},NULL,error),
     -- The lifetime begins when both messages are due and the group is not parked.
     -- A skip never shortens the time. NULL is "never", and max() returns it if any argument is NULL.

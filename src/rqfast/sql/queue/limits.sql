@@ -83,12 +83,11 @@ END
 
 -- name: limit_refund
 -- parameters: settlements, lane
--- Claims whose messages go back unhandled do not count for a rate. Such a settlement has the turn of its claim as the
--- argument, which proves that last_claimed_at is the time of that claim.
+-- Claims whose messages go back unhandled do not count for a rate. The turn proves that last_claimed_at is the time of
+-- that claim.
 INSERT INTO {refunding}(prefix,at,count)
 SELECT l.prefix,g.last_claimed_at,count(*) FROM json_each(:settlements) j
-CROSS JOIN {groups} g INDEXED BY {g_key} ON g.group_id=j.value->>{settle.group} AND g.turn=j.value->>{settle.argument}
+CROSS JOIN {groups} g INDEXED BY {g_key} ON g.group_id=j.value->>{settle.group} AND g.turn={unused_turn}
 CROSS JOIN {limits_of(g.group_id)}
-WHERE j.value->>{settle.op}={UNCLAIM} AND l.claims IS NOT NULL
-    AND j.key NOT IN (SELECT value FROM json_each({noted(lost_n)}))
+WHERE l.claims IS NOT NULL AND j.key NOT IN {lost_others}
 GROUP BY 1,2

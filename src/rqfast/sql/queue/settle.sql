@@ -120,6 +120,18 @@ WHERE {messages}.seq=settlement.message_seq
     -- Never put these bounds on the table's seq. With old statistics, SQLite would read all messages between them.
     AND settlement.message_seq BETWEEN :lowest_seq AND :highest_seq
 
+-- fragment: unused_turn
+-- The turn of the claim if row j returns its message unseen, with or without a delay. Else 0 or NULL.
+iif(j.value->>{settle.op}={UNCLAIM},j.value->>{settle.argument},j.value->{settle.argument}->>{retry.turn})
+
+-- name: turn_refund
+-- parameters: rows, lane
+-- After limit_refund. An unused claim costs a group no turn. It was first in line, so it goes before all others again.
+UPDATE OR FAIL {groups} INDEXED BY {g_key} SET turn=turn-(1<<50)
+WHERE +turn>0 AND group_id IN (
+    SELECT j.value->>{settle.group} FROM json_each(:rows) j WHERE {unused_turn}>0 AND j.key NOT IN {lost_others}
+)
+
 -- name: guard
 -- parameters: lane, needed_acks, needed_others
 -- Roll back if an ack or a dead letter at these positions was lost, because statements of the user depend on it.

@@ -1,0 +1,166 @@
+"""The short way through the stage *call*. A handler that has ended takes the next message itself.
+
+Its slot sleeps meanwhile. The slot only wakes when no message is left, or when one needs more than an ack.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import types
+from collections.abc import Generator
+from contextlib import suppress
+from contextvars import copy_context
+from functools import partial
+
+from ..hooks import HookSet
+from .attempt import Attempt
+from .delivery import Delivery
+from .handler import HandlerRunner
+from .held import HeldMessages
+from .outcomes import ACK
+from .settlement import Settler
+from .sources import MessageSource
+from .subscription import Subscription
+
+
+def direct_calls(subscription: Subscription, source: MessageSource, hooks: HookSet) -> type[DirectCalls] | None:
+    """Return the class for the calls of a subscription, or None if each of them needs its slot."""
+    if subscription.batch or subscription.timeout or hooks.claimed or hooks.handling or hooks.handled:
+        return None
+    if subscription.signature.is_async:
+        # An eager task would start the next one before it has ended.
+        return None if asyncio.get_running_loop().get_task_factory() else TaskCalls
+    # A user's decoder expects to run on the loop.
+    return None if subscription._has_own_decoder or source.has_own_decoder else ThreadCalls
+
+
+class DirectCalls:
+    """The calls of one slot, from a message until the slot wakes."""
+
+    def __init__(self, first: Delivery, held: HeldMessages, settler: Settler, runner: HandlerRunner) -> None:
+        self._held = held
+        self._settler = settler
+        self._runner = runner
+        self._slot = first.task
+        self._delivery: Delivery | None = first
+        self._attempt: Attempt | None = None
+        self._is_cancelled = False
+
+    async def run(self) -> None:
+        """Handle messages, and finish the last one in the slot."""
+        await self._call_all()
+        if self._delivery is not None:
+            self._settler.counts.claimed += self._attempt is None
+            for delivery, outcome in await self._runner.run([self._delivery], self._attempt):
+                self._settler.handled(delivery, outcome)
+                self._settler.add(delivery)
+
+    async def _call_all(self) -> None:
+        raise NotImplementedError
+
+    def _begin(self, delivery: Delivery) -> Attempt | None:
+        if self._is_cancelled:
+            return None
+        attempt = self._attempt = Attempt((delivery,), True)
+        self._settler.counts.claimed += 1
+        delivery.start()
+        return attempt
+
+    def _end(
+        self, delivery: Delivery, attempt: Attempt, result: object, error: BaseException | None
+    ) -> Delivery | None:
+        """Acknowledge a message and return the next one. Return None if the slot must wake."""
+        if not attempt.end_directly(result, error) or self._is_cancelled:
+            return None
+        delivery.outcome = ACK
+        delivery.end()
+        self._attempt = None
+        following = self._delivery = self._held.take_direct()
+        if following is not None:
+            following.task = self._slot
+        # After the last message, the slot notifies the claim loop. That can then claim for this slot too.
+        self._settler.add_directly(delivery, following is not None)
+        return following
+
+
+class ThreadCalls(DirectCalls):
+    """The calls of a plain handler, all in one thread."""
+
+    async def _call_all(self) -> None:
+        assert self._delivery is not None
+        # The slot takes over the thread's message if it is cancelled.
+        lock = threading.Lock()
+        try:
+            await self._delivery.threads.run(partial(self._call_in_thread, self._delivery, lock))
+        except asyncio.CancelledError as error:
+            with lock:
+                self._is_cancelled = True
+            if self._attempt is None:
+                raise
+            self._attempt.keep_error(error)
+
+    def _call_in_thread(self, delivery: Delivery | None, lock: threading.Lock) -> None:
+        while delivery is not None:
+            try:
+                payload = self._runner.decode(delivery.message)
+            except BaseException:
+                return  # The slot decodes it again, and applies on_undecodable.
+            with lock:
+                attempt = self._begin(delivery)
+            if attempt is None:
+                return
+            result, error = copy_context().run(attempt.call_in_thread, payload)
+            with lock:
+                delivery = None if self._is_cancelled else self._end(delivery, attempt, result, error)
+
+
+class TaskCalls(DirectCalls):
+    """The calls of an async handler. Each has its own task, which starts the next one."""
+
+    async def _call_all(self) -> None:
+        assert self._delivery is not None
+        self._context, self._loop = copy_context(), self._slot.get_loop()
+        self._ended: asyncio.Future[None] = self._loop.create_future()
+        self._start(self._delivery)
+        try:
+            await self._ended
+        except asyncio.CancelledError:
+            self._is_cancelled = True
+            if self._attempt is None:
+                raise
+            # The handler decides whether it ends. Further cancellations reach it too.
+            self._task.cancel()
+            with suppress(asyncio.CancelledError):
+                await self._task
+
+    def _start(self, delivery: Delivery) -> None:
+        call = self._call(delivery)
+        # A task that is cancelled before its first step would never reach `finally`.
+        call.send(None)
+        self._task = asyncio.Task(call, loop=self._loop, context=self._context.copy())
+
+    async def _call(self, delivery: Delivery) -> None:
+        following = None
+        try:
+            await _started()
+            payload = self._runner.decode(delivery.message)
+            if attempt := self._begin(delivery):
+                attempt.task = asyncio.current_task(self._loop)
+                try:
+                    result, error = await attempt.call(payload), None
+                except BaseException as raised:
+                    result, error = None, raised
+                following = self._end(delivery, attempt, result, error)
+        except BaseException:
+            return  # The slot decodes it again, and applies on_undecodable.
+        finally:
+            if following is not None:
+                self._start(following)
+            elif not self._ended.done() and not self._loop.is_closed():
+                self._ended.set_result(None)
+
+
+@types.coroutine
+def _started() -> Generator[None, None, None]:
+    yield

@@ -1,0 +1,194 @@
+"""Decides how many messages a subscription claims. It does no I/O.
+
+The counts are messages, or runs if the subscription has `run=`.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import time
+
+from ..dispatch.holding import READ_INTERVAL, KnownLimits
+from .delivery import Delivery
+from .subscription import Subscription
+
+# Without prefetch=, a subscription holds what its handlers finish in this many seconds.
+HORIZON = 0.05
+# Such a message goes back if it has not started after this many seconds.
+MAX_ADAPTIVE_WAIT = 0.1
+# Larger requests are hardly faster.
+MAX_MESSAGES = 1000
+MAX_BYTES = 16 << 20
+# The room grows by at least this with each request, and shrinks to this part if it is too large.
+MIN_GROWTH, SHRINK = 16, 0.75
+# The pace is an average over about this many seconds of work.
+PACE_SECONDS = 0.1
+# Nothing is claimed ahead if the limits were not read within this many seconds.
+MAX_LIMITS_AGE = 4 * READ_INTERVAL
+
+# If the handlers will be done within this many seconds, the next request waits for them.
+LINGER = 0.002
+
+# With prefetch=, a message goes back after this part of `visibility`, because another worker may have time for it.
+MAX_WAIT_FRACTION = 1 / 3
+# Its place then stays empty for some times `visibility`. The time is random, so that not all are filled at once.
+MIN_EMPTY, MAX_EMPTY = 1.0, 4.0
+
+
+class Room:
+    """Room for one message or batch in each slot, and for no more.
+
+    Attributes:
+        slots: how many calls of the handler run at once.
+        max_wait: how long a message may wait for a slot, in seconds.
+        may_wait: whether the last result of `wanted` may be claimed at any later time.
+        needs_limits: whether messages are held, or would be.
+    """
+
+    def __init__(self, subscription: Subscription, concurrency: int) -> None:
+        self._batch = subscription.batch or 1
+        self.slots: int = max(1, concurrency // self._batch)
+        self.max_wait: float = MAX_ADAPTIVE_WAIT
+        self.may_wait: bool = True
+        self.needs_limits: bool = False
+        self._base = self.slots * self._batch
+        self._calls = self._seconds = 0.0
+        self._has_one_group = False
+
+    def wanted(self, running: int, waiting: int, settled: list[Delivery], busy_seconds: float) -> int:
+        """Return how many messages to claim now.
+
+        Args:
+            running: how many slots are in use.
+            waiting: how many other messages the subscription keeps after this request.
+            settled: the messages that this request settles.
+            busy_seconds: for how long any slot was in use since the last call.
+        """
+        calls = sum([one.has_started for one in settled])
+        if calls:
+            kept = math.exp(-busy_seconds / PACE_SECONDS)
+            self._calls, self._seconds = self._calls * kept + calls, self._seconds * kept
+        self._seconds += busy_seconds
+        count = self._free(running * self._batch + waiting, calls)
+        if self._has_one_group and calls == 1 and self._batch == 1:
+            # A single claim has a faster form. If another group is ready by now, it has the next turn.
+            count, self.may_wait = min(count, 1), True
+        return max(0, count - count % self._batch)
+
+    def _free(self, taken: int, calls: int) -> int:
+        return self._base - taken
+
+    def seconds_for(self, count: int) -> float:
+        """Return how long the handlers will take for this many messages."""
+        return count * self._seconds / self._calls if self._calls else math.inf
+
+    def on_claimed(self, wanted: int, claimed: list[Delivery], settled: list[Delivery]) -> None:
+        """Learn from a claim and the settlements of its request."""
+        self._has_one_group = (
+            len(claimed) == len(settled) == 1 and claimed[0].message.group_id == settled[0].message.group_id
+        )
+
+    def admit(self, claimed: list[Delivery]) -> list[Delivery]:
+        """Return those of these messages that may wait for a slot."""
+        return claimed
+
+    def on_late(self, count: int) -> None:
+        """Learn that messages went back, because they had waited for too long."""
+
+
+class FixedRoom(Room):
+    """The room of `prefetch=` with a number."""
+
+    def __init__(self, subscription: Subscription, concurrency: int, visibility: float) -> None:
+        super().__init__(subscription, concurrency)
+        self.max_wait = visibility * MAX_WAIT_FRACTION
+        self.needs_limits = True
+        self._visibility = visibility
+        self._ahead = math.ceil(subscription.prefetch / (subscription.run or self._batch)) * self._batch
+        # Until when how many places stay empty.
+        self._empty: list[tuple[float, int]] = []
+
+    def _free(self, taken: int, calls: int) -> int:
+        self._empty = [(until, count) for until, count in self._empty if until > time.monotonic()]
+        room = self._base + max(0, self._ahead - sum(count for _, count in self._empty))
+        # One half is claimed while the other one is handled.
+        return min(room - taken, max(self._base, min(room // 2, MAX_MESSAGES)))
+
+    def on_late(self, count: int) -> None:
+        self._empty.append((time.monotonic() + self._visibility * random.uniform(MIN_EMPTY, MAX_EMPTY), count))
+
+
+class AdaptiveRoom(Room):
+    """Room for what the handlers finish in `HORIZON` seconds.
+
+    It grows slowly, and shrinks when no other group is left in the queue. So other workers always find some.
+    """
+
+    def __init__(self, subscription: Subscription, concurrency: int, limits: KnownLimits) -> None:
+        super().__init__(subscription, concurrency)
+        self._limits = limits
+        self._room = self._base
+        self._taken = 0
+        self._has_backlog = False
+        self._mean_bytes = 1.0
+        self._groups: list[str] = []
+
+    def _free(self, taken: int, calls: int) -> int:
+        self._taken = taken
+        count = free = self._base - taken
+        # Only a request with new outcomes claims ahead. Otherwise the handlers or the messages may have changed.
+        if calls and self._has_backlog:
+            self._room = max(self._base, min(self._room + max(self._base, MIN_GROWTH), self._largest()))
+            is_quick = self.seconds_for(self._room) < LINGER
+            # One half is claimed while the other one is handled, unless that takes no time.
+            count = max(free, min(self._room - taken, self._room if is_quick else max(self._base, self._room // 2)))
+        self.may_wait = count <= max(0, free)
+        return count
+
+    def _largest(self) -> int:
+        largest = min(HORIZON / max(self.seconds_for(1), 1e-9), MAX_MESSAGES, MAX_BYTES / self._mean_bytes)
+        self.needs_limits = largest >= self._base + 1
+        if time.monotonic() - self._limits.read_at > MAX_LIMITS_AGE:
+            return 0
+        prefixes = self._limits.prefixes
+        if limited := prefixes and sum([group.startswith(prefixes) for group in self._groups]):
+            # Each message under a limit must find a slot at once.
+            largest = min(largest, self._base * len(self._groups) / limited)
+        return int(largest)
+
+    def on_claimed(self, wanted: int, claimed: list[Delivery], settled: list[Delivery]) -> None:
+        super().on_claimed(wanted, claimed, settled)
+        groups = [one.message.group_id for one in claimed]
+        # A group that was just settled has the last turn. So it only comes again if no other one is ready.
+        has_all = len(claimed) < wanted or not {one.message.group_id for one in settled}.isdisjoint(groups)
+        self._has_backlog = len(claimed) >= min(wanted, self._base) and not self._has_one_group
+        if has_all and settled:
+            self._room = max(self._base, int(min(self._room, self._taken + len(claimed)) * SHRINK))
+        if claimed:
+            self._groups = groups
+            size = sum([len(raw) for one in claimed if isinstance(raw := one.message.raw, str | bytes)])
+            self._mean_bytes = max(1.0, size / len(claimed), self._mean_bytes * SHRINK)
+
+    def admit(self, claimed: list[Delivery]) -> list[Delivery]:
+        prefixes = self._limits.prefixes
+        if not prefixes or self.may_wait:
+            return claimed
+        limited = [one for one in claimed if one.message.group_id.startswith(prefixes)]
+        for one in limited:
+            one.goes_first = True
+        surplus = set(limited[self._base :])
+        return [one for one in claimed if one not in surplus]
+
+    def on_late(self, count: int) -> None:
+        self._room = max(self._base, self._room // 2)
+
+
+def make_room(subscription: Subscription, concurrency: int, visibility: float, limits: KnownLimits) -> Room:
+    """Return the room that the options of a subscription ask for."""
+    if subscription.prefetch:
+        return FixedRoom(subscription, concurrency, visibility)
+    # A run is already claimed ahead.
+    if subscription._adapts and subscription.max_attempts != 1 and concurrency > 1 and subscription.run is None:
+        return AdaptiveRoom(subscription, concurrency, limits)
+    return Room(subscription, concurrency)

@@ -1,0 +1,189 @@
+"""The slots of a subscription. Each takes held messages and calls the handler, until none is left."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import deque
+from typing import TYPE_CHECKING
+
+from .delivery import Delivery, State
+from .direct_calls import direct_calls
+from .handler import HandlerRunner
+from .outages import LOG_INTERVAL
+from .run_calls import RunCalls
+
+if TYPE_CHECKING:
+    from .consumer import Consumer, Shared
+
+log: logging.Logger = logging.getLogger("rqfast.worker")
+
+# How many groups a log line names.
+MAX_GROUPS_LOGGED = 5
+
+
+class Slots:
+    """Runs a task for each slot that has work. A slot handles one message, one batch or one run at a time.
+
+    Attributes:
+        count: how many slots are in use.
+        stopping: set when the worker stops. A cancelled handler then ends its slot, not just its call.
+    """
+
+    def __init__(self, consumer: Consumer, shared: Shared, size: int) -> None:
+        subscription = self._subscription = consumer.subscription
+        self._consumer = consumer
+        self._shared = shared
+        self._size = size
+        self._batch = subscription.batch or 1
+        self._held, self._settler, self._events = consumer.held, consumer.settler, consumer.events
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._free_since = deque([time.monotonic()] * size)
+        self._busy_since = self._busy_seconds = self._next_stuck_log = 0.0
+        self.count: int = 0
+        self.stopping: asyncio.Event = asyncio.Event()
+        self._runner = HandlerRunner(subscription, consumer.source, self._settler, self.stopping)
+        self._direct = direct_calls(subscription, consumer.source, shared.hooks)
+
+    def fill(self) -> None:
+        """Give held messages to the free slots."""
+        while self.count < self._size and (deliveries := self._held.take(self._batch)):
+            now = time.monotonic()
+            if not self.count:
+                self._busy_since = now
+            self.count += 1
+            work = self._work(deliveries, now - self._free_since.popleft())
+            # A task factory might start it at once.
+            task = asyncio.Task(work, name=f"rqfast: {self._subscription.name}")
+            self._tasks.add(task)
+            task.add_done_callback(self._on_ended)
+            for delivery in deliveries:
+                delivery.task = task
+        self._held.watch()
+
+    async def _work(self, deliveries: list[Delivery], waited: float) -> None:
+        """Handle these messages, and then held ones.
+
+        Args:
+            waited: how long the slot was free, in seconds.
+        """
+        task = asyncio.current_task()
+        assert task is not None
+        # Another handler may have blocked the loop since `fill`.
+        deliveries = [one for one in deliveries if self._held.may_start(one)] or self._held.take(self._batch)
+        while deliveries:
+            for delivery in deliveries:
+                delivery.task = task
+            first = deliveries[0]
+            if first.is_suspect or first.trial:
+                async with self._shared.quarantine.alone(self._consumer, first) as may_start:
+                    if may_start:
+                        await self._call(deliveries, waited)
+            elif first.rest:
+                await RunCalls(self._consumer, self._runner, first).run(waited)
+            elif self._direct is not None and not first.needs_slot:
+                await self._direct(first, self._held, self._settler, self._runner).run()
+                self._consumer.notify()
+            else:
+                await self._call(deliveries, waited)
+            deliveries, waited = self._held.take(self._batch), 0.0
+        if task in self._tasks:
+            self._release(task)
+
+    async def _call(self, deliveries: list[Delivery], waited: float) -> None:
+        self._settler.counts.claimed += len(deliveries)
+        with self._events.claimed(deliveries, waited):
+            for delivery, outcome in await self._runner.run(deliveries):
+                self._settler.handled(delivery, outcome)
+                self._settler.add(delivery)
+
+    def _release(self, task: asyncio.Task[None]) -> None:
+        self._tasks.remove(task)
+        task.remove_done_callback(self._on_ended)
+        self.count -= 1
+        self._free_since.append(now := time.monotonic())
+        if not self.count:
+            self._busy_seconds += now - self._busy_since
+        self._consumer.notify()
+
+    def _unfinished(self, task: asyncio.Task[None]) -> list[Delivery]:
+        return [one for one in self._consumer.active.copy() if one.task is task and one.outcome is None]
+
+    def _on_ended(self, task: asyncio.Task[None]) -> None:
+        """Clean up after a slot that was cancelled or has failed."""
+        if task not in self._tasks:
+            return
+        unfinished = self._unfinished(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._shared.on_fatal(error)
+        elif not self.stopping.is_set():
+            log.warning(
+                "%s: a task of the worker was cancelled by other code; the worker replaces it and returns its %d "
+                "unfinished messages to their groups", self._subscription.name, len(unfinished),
+            )  # fmt: skip
+        self._settler.unclaim(unfinished)
+        self._release(task)
+        self.fill()
+
+    def take_busy_seconds(self) -> float:
+        """Return for how long any slot was in use since the last call."""
+        now = time.monotonic()
+        seconds = self._busy_seconds + (now - self._busy_since if self.count else 0.0)
+        self._busy_seconds, self._busy_since = 0.0, now
+        return seconds
+
+    # -- handlers that must end ---------------------------------------------------------------------------
+
+    def cancel(self) -> None:
+        """Cancel all handlers. Settlements continue."""
+        for task in self._tasks:
+            task.cancel()
+
+    def abandon(self) -> list[asyncio.Task[None]]:
+        """Unclaim the messages of handlers that do not end. Return their tasks."""
+        tasks = list(self._tasks)
+        for task in tasks:
+            unfinished = self._unfinished(task)
+            for delivery in unfinished:
+                log.error(
+                    "%s: the handler of %s does not stop; the message is returned to its group, and the result of the "
+                    "handler will be discarded", self._subscription.name, delivery,
+                )  # fmt: skip
+            self._settler.unclaim(unfinished)
+            self._release(task)
+        return tasks
+
+    def on_lease_lost(self, delivery: Delivery) -> None:
+        """Cancel the handler of a message whose lease was lost."""
+        if delivery.state is not State.RUNNING:
+            return
+        if self._subscription.signature.is_async:
+            delivery.task.cancel()
+            return
+        log.warning(
+            "%s: lost the lease of %s, but its handler is still running and cannot be stopped; such handlers occupy "
+            "%d of %d slots", self._subscription.name, delivery, self._stuck()[0], self._size,
+            extra=delivery.log_fields,
+        )  # fmt: skip
+
+    def log_stuck_handlers(self) -> None:
+        """Log from time to time if plain handlers that lost their lease occupy all slots. Any thread may call this."""
+        now = time.monotonic()
+        if now < self._next_stuck_log or self.count < self._size:
+            return
+        occupied, groups = self._stuck()
+        if occupied < self._size:
+            return
+        self._next_stuck_log = now + LOG_INTERVAL
+        more = f" and {len(groups) - MAX_GROUPS_LOGGED} more" if len(groups) > MAX_GROUPS_LOGGED else ""
+        log.warning(
+            "%s: cannot claim messages, because handlers that lost their lease occupy all %d slots (groups %s%s); "
+            "pause these groups and restart this worker",
+            self._subscription.name, self._size, ", ".join(map(repr, groups[:MAX_GROUPS_LOGGED])), more,
+        )  # fmt: skip
+
+    def _stuck(self) -> tuple[int, list[str]]:
+        """Return how many slots are occupied by handlers that lost their lease, and the groups of the messages."""
+        stuck = [one for one in self._consumer.active.copy() if one.lease_lost and one.state is State.RUNNING]
+        return len({one.task for one in stuck}), list(dict.fromkeys(one.message.group_id for one in stuck))

@@ -1,0 +1,79 @@
+"""Stores which last attempts run alone, for messages of the queue and for rows of tables. See `suspects.py`."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+import orjson
+
+from ..errors import RqfastError
+from ..transport.worker_api import WorkerApi
+from .delivery import Delivery
+from .outages import OUTAGES, Pause
+
+log: logging.Logger = logging.getLogger("rqfast.worker")
+
+
+class Trials:
+    """The table of trials. `Delivery.trial` names the row of a message."""
+
+    def __init__(self, api: WorkerApi) -> None:
+        self._api = api
+        self._sql = api.statements.operate
+        self._ending: set[asyncio.Task[None]] = set()
+
+    async def begin(self, delivery: Delivery) -> None:
+        """Note that a crash from now on is that of this message."""
+        delivery.trial = _name(delivery, delivery.message.attempts)
+        await self._write([[self._sql["trial_prune"]], [self._sql["trial_begin"], delivery.trial]])
+
+    async def end(self, delivery: Delivery) -> None:
+        """Undo `begin`."""
+        if delivery.trial:
+            await self._write([[self._sql["trial_end"], delivery.trial]])
+            delivery.trial = ""
+
+    def end_soon(self, delivery: Delivery) -> None:
+        if delivery.trial:
+            task = asyncio.create_task(self.end(delivery))
+            self._ending.add(task)
+            task.add_done_callback(self._ending.discard)
+
+    async def find_crashed(self, interrupted: list[Delivery]) -> None:
+        """Set `trial` of those messages whose previous attempt was one."""
+        if not interrupted:
+            return
+        names = [_name(one, one.message.attempts - 1) for one in interrupted]
+        try:
+            [rows] = await self._api.read(["trials_found"], [[self._sql["trials_found"], orjson.dumps(names).decode()]])
+            found = {row[0] for row in rows}
+        except OUTAGES:
+            return
+        except RqfastError:
+            # A restore has removed the table. No trial can be stored, so extra attempts would never end.
+            found = set(names)
+        for delivery, name in zip(interrupted, names, strict=True):
+            delivery.trial = name if name in found else ""
+
+    async def _write(self, statements: list[list[str]]) -> None:
+        pause = Pause()
+        while True:
+            try:
+                return await self._api.run(statements)
+            except OUTAGES:
+                await pause.wait()
+            except RqfastError as error:
+                log.warning("could not store which message runs alone: %s", error)
+                return None
+
+    async def close(self, timeout: float) -> None:
+        if self._ending:
+            await asyncio.wait(self._ending, timeout=timeout)
+        for task in self._ending:
+            task.cancel()
+
+
+def _name(delivery: Delivery, attempt: int) -> str:
+    table = "" if delivery.subscription.inbox is None else delivery.source.name
+    return f"attempt {attempt} of {table}/{delivery.message.seq!r}"

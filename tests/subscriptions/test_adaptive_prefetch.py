@@ -1,0 +1,222 @@
+"""Without prefetch=, a worker claims ahead of quick handlers, and programs notice only the speed."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections import Counter
+
+import pytest
+
+from rqfast import Ack, Context, Retry, Worker
+from rqfast.testing import TestWorker
+from tests.subscriptions.place import SECONDS, run, serving, until
+
+CAP = {"max_attempts": 5, "dead_letter": True}
+
+
+class Claims:
+    """Counts the messages of each claim. They share their fence."""
+
+    def __init__(self):
+        self.sizes = Counter()
+
+    def note(self, ctx):
+        self.sizes[ctx.fence] += 1
+
+    @property
+    def largest(self):
+        return max(self.sizes.values())
+
+
+async def fill(place, messages, groups, size=0):
+    async with place.connect() as queue:
+        await queue.publish_many((f"g/{n % groups}", [n, "x" * size]) for n in range(messages))
+
+
+def largest_claim(place, *, messages=1500, size=0, limit=None, **options):
+    worker, claims = place.worker(), Claims()
+
+    @worker.subscriber(**options)
+    async def handle(event, ctx: Context):
+        claims.note(ctx)
+
+    async def scenario():
+        async with place.connect() as queue:
+            if limit:
+                await queue.limit(*limit)
+        await fill(place, messages, 500, size)
+        assert (await worker.serve(burst=True)).acked == messages
+
+    run(scenario())
+    return claims.largest
+
+
+@pytest.mark.parametrize("colour", ["async", "plain"])
+def test_quick_handlers_get_large_claims_in_order(place, colour):
+    worker, claims, done, running, peaks = place.worker(), Claims(), {}, set(), []
+
+    def plain(event, ctx: Context):
+        assert ctx.group not in running
+        running.add(ctx.group)
+        peaks.append(len(running))
+        claims.note(ctx)
+        running.remove(ctx.group)
+        if event[0] % 97 == 0 and ctx.attempt == 1:
+            return Retry()
+        done.setdefault(ctx.group, []).append((event[0], ctx.attempt))
+        return Ack() if event[0] % 2 else None
+
+    async def waits(event, ctx: Context):
+        await asyncio.sleep(0)
+        return plain(event, ctx)
+
+    worker.subscriber(prefix="g/", **CAP)(plain if colour == "plain" else waits)
+    run(fill(place, 4000, 400))
+    counts = worker.run(burst=True)
+    assert done == {f"g/{k}": [(n, 1 + (n % 97 == 0)) for n in range(k, 4000, 400)] for k in range(400)}
+    assert (counts.claimed, counts.acked, counts.retried, counts.failed) == (4042, 4000, 42, 0)
+    assert claims.largest > 30 and max(peaks) <= 10
+
+
+@pytest.mark.parametrize(
+    ("options", "most"),
+    [
+        ({"prefetch": 0}, 10),
+        ({"max_attempts": 1, "dead_letter": True}, 10),
+        ({"concurrency": 1, "messages": 200}, 1),
+        ({"limit": ("g/", 400)}, 10),
+        ({"limit": ("other/", 1)}, None),
+        ({"limit": ("g/499", 1)}, None),
+    ],
+    ids=str,
+)
+def test_it_is_off_only_where_it_would_change_a_promise(embedded_place, options, most):
+    largest = largest_claim(embedded_place, **options)
+    assert largest == most if most else largest > 30
+
+
+def test_large_events_are_not_held_ahead(embedded_place):
+    assert largest_claim(embedded_place, messages=90, size=1_000_000) <= 16
+
+
+def test_it_is_off_in_a_test():
+    worker, claims = Worker(), Claims()
+
+    @worker.subscriber()
+    async def handle(event, ctx: Context):
+        claims.note(ctx)
+
+    with TestWorker(worker, timeout=60) as test:
+        test.transport.publish_many((f"g{n % 500}", n) for n in range(1500))
+        test.idle()
+    assert claims.largest == 10
+
+
+def test_slow_handlers_hold_nothing_extra(embedded_place):
+    worker, held = embedded_place.worker(), []
+
+    @worker.subscriber()
+    async def handle(event):
+        await asyncio.sleep(0.08)
+        held.append(len(embedded_place.held()))
+
+    run(fill(embedded_place, 50, 50))
+    worker.run(burst=True)
+    assert max(held) == 10
+
+
+@pytest.mark.parametrize("how", ["await", "thread", "blocked loop"])
+def test_held_messages_go_back_when_handlers_turn_slow(place, how):
+    """They have used no attempt, and they are next in line."""
+    worker, claims, seen = place.worker(), Claims(), set()
+    is_slow, may_end = threading.Event(), threading.Event()
+
+    def must_wait(event, ctx):
+        """The first slow message is the first one of a large claim."""
+        if claims.sizes and ctx.fence not in claims.sizes and claims.sizes[max(claims.sizes)] > 60:
+            is_slow.set()
+        claims.note(ctx)
+        seen.add(event[0])
+        return is_slow.is_set()
+
+    def plain(event, ctx):
+        assert not must_wait(event, ctx) or may_end.wait(SECONDS)
+
+    async def blocks(event, ctx):
+        plain(event, ctx)
+
+    async def waits(event, ctx):
+        if must_wait(event, ctx):
+            await until(may_end.is_set, "the end of the test")
+
+    worker.subscriber(**CAP)({"await": waits, "thread": plain, "blocked loop": blocks}[how])
+
+    async def scenario():
+        async with place.connect() as queue:
+            # In one request, so that the groups have their turns in this order.
+            await queue.publish_many([(f"g/{n}", [n]) for n in range(4000)], atomic=True)
+        running = asyncio.create_task(asyncio.to_thread(worker.run))
+        try:
+            await until(is_slow.is_set, "the first slow call")
+            async with place.connect() as queue:
+                held = max(seen) + 15
+
+                def is_back():
+                    groups = [group for group, _ in place.held()]
+                    # A blocked loop can neither save its outcomes nor see the reply to its last claim.
+                    return f"g/{held}" not in groups and (len(groups) == 10 or how == "blocked loop")
+
+                await until(is_back, "the held messages to go back")
+                leases = await queue.claim_many(limit=30)
+                assert {lease.attempts for lease in leases} == {1} and held in [lease.event[0] for lease in leases]
+        finally:
+            worker.stop()
+            may_end.set()
+            counts = await running
+        assert (counts.claimed, counts.lost, counts.given_back) == (len(seen), 0, 0)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("colour", ["async", "plain"])
+def test_no_held_message_starts_after_a_handler_has_stopped_the_worker(embedded_place, colour):
+    worker, seen = embedded_place.worker(), []
+
+    def plain(event):
+        seen.append(event)
+        if event[0] == 2000:
+            worker.stop()
+            seen.append("stop")
+
+    async def handle(event):
+        plain(event)
+
+    worker.subscriber()(plain if colour == "plain" else handle)
+    run(fill(embedded_place, 4000, 4000))
+    assert worker.run().acked == len(seen) - 1
+    assert len(seen) - seen.index("stop") <= 10 and embedded_place.held() == []
+
+
+def test_a_second_worker_gets_its_share_of_a_few_groups(place):
+    """One worker has room for all groups, and could claim each again with its ack."""
+    workers, handled = [place.worker(), place.worker()], Counter()
+    for n, worker in enumerate(workers):
+
+        async def handle(event, n=n):
+            await asyncio.sleep(0.002)
+            handled[n] += 1
+
+        worker.subscriber()(handle)
+
+    async def scenario():
+        await fill(place, 8000, 80)
+        async with serving(workers[0]):
+            await until(lambda: handled[0] > 500, "the first worker to be fast")
+            async with serving(workers[1]):
+                await until(lambda: handled[1], "the second worker to get a message")
+                handled.clear()
+                await until(lambda: handled.total() > 2000, "both to work")
+
+    run(scenario())
+    assert min(handled[0], handled[1]) > handled.total() / 4, handled

@@ -1,0 +1,69 @@
+"""An idle worker is cheap, and nothing optional stands in the way of a claim."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from rqfast import Worker, connect_async
+from rqfast.devserver import DevServer
+from tests.proxy import Proxy
+from tests.subscriptions.place import run, serving, until
+
+
+def contains(text):
+    return lambda exchange: text.encode() in exchange.body
+
+
+@pytest.fixture
+def proxy():
+    with DevServer() as server, Proxy("127.0.0.1", server.port) as proxy:
+        yield proxy
+
+
+@pytest.mark.parametrize("kind", ["prefix", "group"])
+def test_all_subscriptions_share_their_polls(proxy, kind):
+    worker, seen = Worker(proxy.url, discover=False, max_poll=0.05), []
+    for n in range(200):
+        worker.subscriber(name=f"tenant {n}", **{kind: f"tenant-{n}/"})(seen.append)
+
+    def polls():
+        return len(proxy.seen(contains("BETWEEN")))
+
+    async def scenario():
+        async with serving(worker):
+            await until(lambda: polls() > 3, "the first polls")
+            before, first = len(proxy.exchanges), polls()
+            await until(lambda: polls() > first + 10, "more polls")
+            idle = proxy.seen(lambda one: True)[before:]
+            assert len(idle) <= 4 * (polls() - first + 1)
+            assert max(len(one.body) for one in idle) < 20_000
+            await asyncio.gather(*(worker.publish(f"tenant-{n}/", n) for n in (0, 7, 199)))
+            await until(lambda: len(seen) == 3, "the messages")
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("read", ["tbl_name", "claims IS NOT NULL FROM"], ids=["indexes", "limits"])
+@pytest.mark.parametrize("fault", ["hangs", "fails"])
+def test_messages_are_handled_without_an_optional_read(proxy, read, fault):
+    worker, seen = Worker(proxy.url, discover=False, timeout=60), []
+    worker.subscriber(prefix="a", name="handle")(seen.append)
+
+    async def scenario():
+        async with connect_async(proxy.url, discover=False) as queue:
+            await queue.publish_many((f"a{n}", n) for n in range(100))
+
+        @worker.on_startup
+        def break_the_read(db):
+            if fault == "hangs":
+                proxy.stall(contains(read), count=1000)
+            else:
+                proxy.answer(200, b'{"results":[{"error":"no such table: x"}]}', contains(read), count=1000)
+
+        async with serving(worker):
+            await until(lambda: len(seen) == 100, "all messages")
+        assert proxy.seen(contains(read))[-1].fault.name != "PASS"
+
+    run(scenario())
