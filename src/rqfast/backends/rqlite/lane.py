@@ -98,6 +98,7 @@ class Lane:
         Raises:
             StatementError, SchemaError, ConfigError: a retry cannot succeed.
         """
+        had_line_objects = self.texts.has_line_objects
         try:
             await self._register()
             return await self._send_through_hub(batch) or await self._send_until_decided(batch)
@@ -116,6 +117,8 @@ class Lane:
                 ) from error
             if self.progress.abandoned and isinstance(error, Unavailable):
                 return None
+            if had_line_objects and not self.texts.has_line_objects and isinstance(error, SchemaError):
+                return None  # A restore has removed them. The next request creates them again.
             raise
 
     async def _register(self) -> None:

@@ -278,7 +278,8 @@ class SqliteDatabase:
         if self.path == ":memory:":
             self._create_other_queues(batch)
         timeouts = self._lock_timeouts(batch) if batch.stream_calls == batch.rows else None
-        for attempt in (1, 2):
+        had_line_objects = self._texts.has_line_objects
+        for attempt in (1, 2, 3):
             program = batch.single(self._texts, f"{self._lane}s", next(self._singles), self._worker_id) or self.program(
                 batch, self._lane, self._request_number + 1
             )
@@ -291,6 +292,10 @@ class SqliteDatabase:
                 if attempt == 1 and self._statement_index == 0 and "NOT NULL" in str(error):
                     # The lane was pruned after a day of silence, and nothing was applied.
                     self._lane, self._request_number = self.add_lane(), 0
+                    continue
+                if had_line_objects and not self._texts.has_line_objects and str(error).startswith("no such"):
+                    # A restore has removed them. The next program creates them again.
+                    had_line_objects = False
                     continue
                 refusal = "NOT NULL" in str(error)
                 if refusal and name == "guard" and isinstance(program, Program):
