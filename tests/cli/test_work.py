@@ -99,6 +99,32 @@ def test_it_works_until_it_is_stopped(place: Place, folder: Path) -> None:
     assert "worker 'jobs' serves note" in (folder / "work.log").read_text()
 
 
+@pytest.mark.parametrize("processes", ["1", "2"])
+def test_a_burst_ends_when_nothing_is_ready(place: Place, folder: Path, processes: str) -> None:
+    with place.open() as transport:
+        transport.publish_many((f"g{n}", "now") for n in range(5))
+        transport.publish("g0", "later", delay=3600)
+        with working(folder, *place.options, "--burst", "--processes", processes) as process:
+            assert process.wait(SECONDS) == 0
+        assert [event for event, *_ in done(folder)] == ["now"] * 5 and transport.stats().messages == 1
+
+
+def test_a_burst_waits_for_the_messages_of_a_process_that_died(place: Place, folder: Path) -> None:
+    (folder / "mortal").touch()
+    with place.open() as transport:
+        transport.publish_many([("g", "die"), ("g", "after")])
+        with working(folder, *place.options, "--burst", "--processes", "2", visibility=600) as process:
+            wait(folder, "the death", lambda: "restarting" in (folder / "work.log").read_text())
+            (folder / "mortal").unlink()
+            assert process.wait(SECONDS) == 0
+        assert done(folder)[-1][0] == "after" and transport.stats().messages == 0
+
+
+def test_a_burst_cannot_reload() -> None:
+    ran = call("work", "jobs:worker", "--burst", "--reload")
+    assert ran.status == 2 and "either --burst or --reload" in ran.err
+
+
 def test_a_database_that_is_not_there_is_told_soon(folder: Path) -> None:
     # The port is closed again, so connections are refused.
     with socket.create_server(("127.0.0.1", 0)) as taken:

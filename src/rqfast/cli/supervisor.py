@@ -29,7 +29,8 @@ INITIAL_DELAY, MAX_DELAY = 0.5, 30.0
 HEALTHY_AFTER = 30.0
 # The exit code of a supervised process whose start-up hook failed.
 START_FAILED = 10
-# The exit code of a supervised process whose own code called `worker.stop()`. It is not replaced.
+# The exit code of a supervised process after its burst, or after its own code called `worker.stop()`. It is not
+# replaced.
 FINISHED = 11
 # The exit codes after a request to stop. A process that is still starting dies of the signal.
 STOPPED = (OK, FINISHED, -signal.SIGTERM, -signal.SIGINT, 128 + signal.SIGINT)
@@ -80,6 +81,7 @@ class ProcessSlot:
         self.is_finished = False
         self.metrics_port = 0
         self.failed_starts = 0
+        self.releasing: threading.Thread | None = None
         self._delay = INITIAL_DELAY
 
     def schedule_restart(self, now: float) -> float:
@@ -141,7 +143,9 @@ class Supervisor:
         for slot in self._slots:
             if slot.process is not None:
                 self._check(slot, slot.process, now)
-            if slot.process is None and not slot.is_finished and now >= slot.restart_at:
+            # A process in a burst would finish before the messages of the dead one are ready.
+            must_wait = "--burst" in self._arguments and slot.releasing is not None and slot.releasing.is_alive()
+            if slot.process is None and not slot.is_finished and now >= slot.restart_at and not must_wait:
                 self._start(slot, now)
         if self._sources is not None and now >= self._check_sources_at:
             self._check_sources_at = now + SOURCE_POLL_INTERVAL
@@ -186,7 +190,8 @@ class Supervisor:
             delay = slot.schedule_restart(now)
             log.warning("process %d %s, restarting in %.1f s", slot.number, _describe_exit(code), delay)
             if code != START_FAILED:
-                threading.Thread(target=self._release_leases, args=(process.pid,), daemon=True).start()
+                slot.releasing = threading.Thread(target=self._release_leases, args=(process.pid,), daemon=True)
+                slot.releasing.start()
 
     def _release_leases(self, pid: int) -> None:
         """End the leases of a process that died. A new process does this, because it can import the user's module."""

@@ -57,6 +57,9 @@ def work(
     reload: Annotated[
         bool, typer.Option("--reload", help="Restart when a Python file changes. For development.")
     ] = False,
+    burst: Annotated[
+        bool, typer.Option("--burst", help="Exit when no message is ready or running. Later ones stay in the queue.")
+    ] = False,
     metrics_port: MetricsPort = None,
     log_level: Annotated[Level, typer.Option(help="Lowest level that is logged to stderr.")] = "info",
     json: Json = False,
@@ -71,10 +74,12 @@ def work(
     it keeps dying. If start-up hooks fail three times in a row in every process, the command exits.
     """
     log_to_stderr(log_level)
+    if burst and reload:
+        raise InvalidUsage("pass either --burst or --reload, not both; --reload waits for changes forever")
     if processes > 1 or reload:
         arguments = [target, *(["--url", url] if url else []), *(["--queue", queue] if queue else [])]
         arguments += [*(["--create"] if create else []), *(["--debug"] if "--debug" in sys.argv else [])]
-        arguments += ["--log-level", log_level, *(["--json"] if json else [])]
+        arguments += ["--log-level", log_level, *(["--json"] if json else []), *(["--burst"] if burst else [])]
         supervisor = Supervisor(arguments, processes, SourceWatcher() if reload else None, metrics_port is not None)
         if metrics_port is not None:
             serve_metrics(metrics_port, lambda: _registry_of_processes(supervisor))
@@ -95,7 +100,7 @@ def work(
     code = START_FAILED if supervised else FAILED
     worker.startup_hooks[:] = [_exit_on_error(hook, worker.name, code) for hook in worker.startup_hooks]
     try:
-        counts = _on_its_queue(worker, queue, worker.run)
+        counts = _on_its_queue(worker, queue, partial(worker.run, burst=True) if burst else worker.run)
     except QueueMissing as error:
         raise InvalidUsage(f"{error}; {ADVICE_OR_CREATE}") from error
     _report(counts, worker, json, supervised)
