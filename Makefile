@@ -71,7 +71,7 @@ bench-short: build
 	@$(BENCH) bench/test_programs.py -v -k 1-node --rounds 2 $(ARGS)
 
 bench-against: build
-	@$(BENCH) bench/test_programs.py bench/test_producers.py bench/test_fleet.py -v -k 'not 4KB' --against=$(COMMIT) $(ARGS)
+	@$(BENCH) bench/test_programs.py bench/test_producers.py bench/test_workers.py bench/test_fleet.py -v -k 'not 4KB' --against=$(COMMIT) $(ARGS)
 
 lint: $(VENV)/.rqfast-dev
 	@$(BIN)/ruff check .

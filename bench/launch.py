@@ -36,6 +36,7 @@ class Program:
         messages: how many it gets in a normal run on one node.
         size: the length of the text in each event.
         legacy: it uses the pure-Python transport, which needs the leader's address.
+        drains: it leaves the queue empty.
     """
 
     function: Callable[..., Any]
@@ -44,6 +45,7 @@ class Program:
     groups: int = 1000
     size: int = len(TEXT)
     legacy: bool = False
+    drains: bool = True
 
     def run(self, server: Server, sizes: Sizes, source: Path = CURRENT) -> Cost:
         """Run it on a new default queue, with the rqfast in the folder `source`."""
@@ -63,7 +65,8 @@ class Program:
         if self.function.__name__.startswith("publish"):
             check_published(server, None, work)
         else:
-            check_worked(server, None, work, ((group.replace(PREFIX, "g"), n) for group, n in result["done"]))
+            done = ((group.replace(PREFIX, "g"), n) for group, n in result["done"])
+            check_worked(server, None, work, done, self.drains)
         return cost
 
 

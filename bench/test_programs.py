@@ -22,7 +22,7 @@ ON_FILES_TOO = True
 
 LARGE = 4096
 WORKER = "the README's worker"
-PREFETCH = "the README's worker with `prefetch=200`"
+NO_PREFETCH = "the README's worker with `prefetch=0`"
 
 
 class Case(NamedTuple):
@@ -68,8 +68,8 @@ FAMILIES: dict[str, tuple[Program | tuple[Callable[[Server, int, int], Cost], in
     "consume-tasks": (
         (plain.claim_and_ack, 200),
         [
-            Case(WORKER, Program(single.consume_in_worker, 3000)),
-            Case(PREFETCH, Program(single.consume_in_worker, 15_000, {"prefetch": 200})),
+            Case(WORKER, Program(single.consume_in_worker, 40_000)),
+            Case(NO_PREFETCH, Program(single.consume_in_worker, 3000, {"prefetch": 0})),
             Case("`claim` and `ack` in 64 tasks", Program(single.consume_in_tasks, 10_000, {"tasks": 64}), goal=100),
             Case(
                 "`claim` and `ack` in 1,024 tasks",
@@ -116,4 +116,4 @@ def test_programs(comparison: Comparison, server: Server, sizes: Sizes, older: O
             comparison.add_program(title, title, goal)
             if older:
                 comparison.add_older(title, title, f"older {title}", older.name)
-        comparison.add("subscriptions", f"{PREFETCH}, 1,000 groups", PREFETCH, WORKER, "without it", 4)
+        comparison.add("subscriptions", f"{WORKER}, 1,000 groups", WORKER, NO_PREFETCH, "`prefetch=0`", 4)

@@ -69,11 +69,13 @@ def check_published(server: Server, queue: str | None, work: Work, *, in_order: 
         assert inverted == (0,), f"{inverted[0]} messages overtook another of their group"
 
 
-def check_worked(server: Server, queue: str | None, work: Work, done: Iterable[tuple[str, int]]) -> None:
-    """Fail unless `done` has each message once, in the order of its group, and the queue is empty."""
+def check_worked(
+    server: Server, queue: str | None, work: Work, done: Iterable[tuple[str, int]], is_empty: bool = True
+) -> None:
+    """Fail unless `done` has each message once, in the order of its group, and the queue is empty if it must be."""
     names = Statements(queue).names
     left = server.query(f'SELECT count(*) FROM "{names["messages"]}"')
-    assert left == [(0,)], f"{left[0][0]} messages were left"
+    assert left == [(0,)] or not is_empty, f"{left[0][0]} messages were left"
     of_group: dict[str, list[int]] = {}
     for group, number in done:
         of_group.setdefault(group, []).append(number)

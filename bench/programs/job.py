@@ -34,7 +34,7 @@ class Job:
         self.cpu: float | None = None
         # rqlite may compress a request, so equal texts would make large events look cheap.
         source = random.Random(0)
-        self._texts = [base64.b64encode(source.randbytes(size)).decode()[:size] for _ in range(TEXTS)]
+        self._texts = [base64.b64encode(source.randbytes(size)).decode()[:size] for _ in range(min(TEXTS, messages))]
 
     def rows(self, first: int = 0, step: int = 1) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yield groups and events."""

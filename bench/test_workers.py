@@ -1,0 +1,89 @@
+"""Workers with default options against an older commit. The goals are those against 60f7fc7."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from .compare import Comparison
+from .launch import CURRENT, ROOT, Program
+from .memory import STATUS
+from .older import Older
+from .programs import workers
+from .programs.job import Job
+from .report import Report, Row
+from .servers import Server
+from .sizes import Sizes
+
+pytestmark = [pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
+ON_FILES_TOO = True
+
+MESSAGES, MILLION = 40_000, 1_000_000
+NO_WORSE = 0.9
+PLAIN = {"is_plain": True}
+
+
+class Case(NamedTuple):
+    """A program, and its goals on one node and in a file."""
+
+    title: str
+    program: Program
+    goals: tuple[float, float]
+    figure: str = "rate"
+
+
+CASES = {
+    "async": Case("the README's worker", Program(workers.consume, MESSAGES), (7, 3)),
+    "plain": Case("a plain function", Program(workers.consume, MESSAGES, PLAIN), (7, 3)),
+    "million": Case(
+        "the README's worker, 1,000,000 groups",
+        Program(workers.consume_first, MESSAGES, groups=MILLION, drains=False),
+        (7, 3),
+    ),
+    "million-plain": Case(
+        "a plain function, 1,000,000 groups",
+        Program(workers.consume_first, MESSAGES, PLAIN, groups=MILLION, drains=False),
+        (7, 3),
+    ),
+    "5ms": Case("handlers of 5 ms", Program(workers.consume, MESSAGES, {"seconds": 0.005}), (1.5, 1)),
+    "50ms": Case("handlers of 50 ms", Program(workers.consume, 1000, {"seconds": 0.05}), (NO_WORSE, NO_WORSE)),
+    "one-group": Case("one group", Program(workers.consume, 1500, groups=1), (NO_WORSE, NO_WORSE)),
+    "inbox": Case("an inbox", Program(workers.consume_rows, 10_000), (NO_WORSE, NO_WORSE)),
+    "lone": Case("a lone message", Program(workers.consume_lone, 80), (1.1, 1.1), "median of a call"),
+}
+
+
+@pytest.fixture
+def other(older: Older | None) -> Older:
+    if older is None:
+        pytest.skip("needs --against")
+    return older
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_workers(comparison: Comparison, server: Server, sizes: Sizes, other: Older, name: str) -> None:
+    title, program, (on_node, in_file), figure = CASES[name]
+    sides = {"new": partial(program.run, server, sizes), "older": partial(program.run, server, sizes, other.source)}
+    with comparison.of(sides):
+        goal = {0: in_file, 1: on_node}.get(server.nodes)
+        comparison.add("older", title, "new", "older", other.name, goal, figure)
+
+
+@pytest.mark.skipif(not STATUS.exists(), reason="only Linux reports the peak memory in this way")
+def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, other: Older) -> None:
+    def measure(source: Path) -> float:
+        server.drop(None)
+        job = Job(server.url, sizes.scaled(300, server.nodes), 1000, MILLION)
+        job.fill()
+        command = [sys.executable, "-m", "bench.worker_memory", server.url, str(job.messages)]
+        return int(subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(source)})) / 1e6
+
+    ours, theirs = benchmark.pedantic(lambda: (measure(CURRENT), measure(other.source)), rounds=1)
+    what = "peak memory of a worker with events of 1 MB"
+    report.add(benchmark, Row("older", server.name, what, other.name, "MB", [ours], [theirs], 1 + 100 / theirs, True))
