@@ -42,12 +42,15 @@ class Rule:
         tz: the time zone of the cron expression. None means UTC.
         catch_up: what happens to missed runs, one of `CATCH_UP`.
         worker: the name of the worker that declares it, or None.
+        priority, expires: each run gets these options of `Transport.publish`. They need `catch_up="last"`.
     """
 
     when: str | int
     tz: str | None
     catch_up: str
     worker: str | None = None
+    priority: int = 0
+    expires: float | None = None
 
     @classmethod
     def of(cls, when: Any, tz: Any = None, catch_up: Any = "last", worker: str | None = None) -> Rule:
@@ -78,11 +81,17 @@ class Rule:
     @classmethod
     def decode(cls, text: str) -> Rule:
         """Return the rule that `encode` has stored."""
-        return cls(*orjson.loads(text))
+        when, tz, catch_up, worker = orjson.loads(text)
+        catch_up, _, options = catch_up.partition(" ")
+        return cls(when, tz, catch_up, worker, **orjson.loads(options or "{}"))
 
     def encode(self) -> str:
         """Return the rule as JSON."""
-        return orjson.dumps([self.when, self.tz, self.catch_up, self.worker]).decode()
+        catch_up = self.catch_up
+        if self.priority or self.expires:
+            # Older releases cannot read a fifth item, but they treat any unknown catch_up as "last".
+            catch_up += " " + orjson.dumps({"priority": self.priority, "expires": self.expires}).decode()
+        return orjson.dumps([self.when, self.tz, catch_up, self.worker]).decode()
 
     def next_after(self, time: int) -> int:
         """Return the time of the first run after `time`, in seconds since 1970."""

@@ -15,7 +15,7 @@ missed        -- The seq of its last run, if that still waits and must be remove
 headers, time
 
 -- operation: run_timers
-timer_groups, timer_publish, timer_new_groups, expire, expire_delete, expire_never,
+timer_groups, timer_priority, timer_publish, timer_new_groups, expire, expire_delete, expire_never,
 operate_removes, timer_missed, timer_step, operate_ready, operate_drain, timer_next
 
 -- fragment: runs
@@ -23,6 +23,10 @@ operate_removes, timer_missed, timer_step, operate_ready, operate_drain, timer_n
 json_each(:timers) j
 CROSS JOIN {schedules} s ON s.name=j.value->>{timer.name}
     AND (j.value->>{timer.expected_at} IS NULL OR s.next_at=j.value->>{timer.expected_at} AND s.paused=0)
+
+-- fragment: run_options
+-- The priority and the expiry of the runs of schedule s as a JSON object, or NULL. `Rule.encode` puts it after "last ".
+nullif(substr(s.rule->>{rule.catch_up},6),'')
 
 -- fragment: waiting_run
 -- The seq of the last run of schedule s, if no handler has begun it and no operator has asked for it.
@@ -57,10 +61,20 @@ UPDATE {lane} SET done=(SELECT count(*) FROM {runs}), picked=(
 )
 WHERE lane=:lane
 
+-- name: timer_priority
+-- As in a publish, only the first message of a group sets its priority. A run that is being replaced does not count.
+INSERT INTO {groups}(group_id,priority,turn)
+SELECT s.group_id,{run_options}->>'priority',{fresh_turn} FROM {runs}
+WHERE {run_options}->>'priority'>0 AND json_array_length(j.value,'$[{timer.runs}]')>0 AND NOT EXISTS(
+    SELECT 1 FROM {messages} m INDEXED BY {m_head} WHERE m.group_id=s.group_id AND m.seq IS NOT j.value->>{timer.missed}
+)
+ON CONFLICT(group_id) DO UPDATE SET priority=excluded.priority
+
 -- name: timer_publish
-INSERT INTO {messages}({fields()},due)
+INSERT INTO {messages}({fields()},due,expires)
 SELECT NULL,s.group_id,s.event,0,r.value->>{timer_run.headers},{t},NULL
     ,r.value->>{timer_run.time}  -- A run is due at its own time, so it comes before later messages of its group.
+    ,(r.value->>{timer_run.time})+({run_options}->>'expires')
 FROM {runs}
 CROSS JOIN json_each(j.value,'$[{timer.runs}]') r
 ORDER BY j.key,r.key
