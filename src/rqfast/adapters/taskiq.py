@@ -13,8 +13,10 @@ import threading
 import time
 import weakref
 from base64 import b64decode, b64encode
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import ExitStack
+from contextvars import ContextVar
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import cached_property, partial
 from typing import Any, Unpack
@@ -24,6 +26,7 @@ try:
         AckableMessage,
         AsyncBroker,
         AsyncResultBackend,
+        AsyncTaskiqDecoratedTask,
         BrokerMessage,
         ScheduledTask,
         ScheduleSource,
@@ -34,8 +37,8 @@ try:
     )
     from taskiq.abc.serializer import TaskiqSerializer
     from taskiq.depends.progress_tracker import TaskProgress
+    from taskiq.kicker import AsyncKicker
     from taskiq.labels import prepare_label
-    from taskiq.schedule_sources import LabelScheduleSource
     from taskiq.serializers import JSONSerializer
 except ModuleNotFoundError as _error:
     if (_error.name or "").partition(".")[0] != "taskiq":
@@ -47,7 +50,7 @@ except ModuleNotFoundError as _error:
 from .. import validation
 from .._core import Lease
 from ..errors import OutcomeUnknown, RqfastError, Unavailable
-from ..messages import Duration
+from ..messages import Duration, Message
 from ..redaction import redact_options, redact_url
 from ..schedules import Rule
 from ..sql.task_results import RESULT, RESULTS_TABLE, RESULTS_TABLE_EXISTS, save_result
@@ -71,6 +74,10 @@ RETRY_DELAY = 1.0
 STOP_TIMEOUT = 2.0
 # The owner of the schedules that tasks declare with a label.
 DECLARED = "taskiq"
+
+# taskiq turns labels into text before it calls a schedule source. This has the task id and the original labels of the
+# kicker that is scheduling, or else of the running task, which a middleware may schedule again.
+_original_labels: ContextVar[tuple[str | None, dict[str, Any]]] = ContextVar("rqfast.taskiq.labels")
 
 
 class RqfastBroker(AsyncBroker):
@@ -118,7 +125,8 @@ class RqfastBroker(AsyncBroker):
         self._started_as_worker = False
         self._stopping = threading.Event()
         self._extending: threading.Thread | None = None
-        self.add_middlewares(_TaskEnds())
+        self.decorator_class = _Task
+        self.add_middlewares(_TaskEnds(), _KeepLabels())
 
     @cached_property
     def queue(self) -> AsyncTransport[bytes]:
@@ -146,17 +154,21 @@ class RqfastBroker(AsyncBroker):
 
     async def kick(self, message: BrokerMessage) -> None:
         """Publish the message of a task."""
-        await self._publish(message)
+        if raw := {name: value for name, value in message.labels.items() if isinstance(value, bytes)}:
+            # `Context.requeue` does not encode these again, but the next worker decodes them.
+            task = self.formatter.loads(message.message)
+            task.labels |= {name: prepare_label(value)[0] for name, value in raw.items()}
+            message = self.formatter.dumps(task)
+        await self._publish(_for_queue(message))
 
-    async def _publish(self, message: BrokerMessage) -> int:
-        labels = message.labels
+    async def _publish(self, message: Message) -> int:
         return await self.queue.publish(
-            _group(message.task_name, message.task_id, labels),
-            _to_json(message.message),
-            int(labels.get("priority", 0)),
-            delay=float(labels.get("delay", 0)),
-            expires=float(labels["expires"]) if "expires" in labels else None,
-            key=labels.get("schedule_id", message.task_id),
+            message.group_id,
+            message.event,
+            message.priority,
+            delay=message.delay,
+            expires=message.expires,
+            key=message.key,
         )
 
     async def listen(self) -> AsyncGenerator[bytes | AckableMessage, None]:
@@ -189,9 +201,9 @@ class RqfastBroker(AsyncBroker):
             raise
 
     async def _receive(self, lease: Lease[bytes]) -> AckableMessage | None:
-        """Return a claimed message as taskiq needs it, or None if this worker cannot run its task.
+        """Return a claimed message as taskiq needs it, or None if this worker cannot run its task now.
 
-        taskiq itself would log that and acknowledge the message.
+        taskiq itself would log a task that it cannot run, and acknowledge the message.
         """
         try:
             data = lease.event
@@ -200,8 +212,12 @@ class RqfastBroker(AsyncBroker):
                 # It is the run of a schedule. Each attempt gets the same id.
                 message.task_id = "{schedule}@{run_at}".format_map(lease.headers)
                 data = self.formatter.dumps(message).message
+            delayed = self._delayed_run(lease, message)
         except Exception as error:
             await self._refuse(lease, f"taskiq cannot read the message: {error}")
+            return None
+        if delayed is not None:
+            await self.queue.ack(lease, publish=[delayed])
             return None
         if self.find_task(message.task_name) is None:
             reason = f"this worker has no task {message.task_name!r}"
@@ -213,6 +229,18 @@ class RqfastBroker(AsyncBroker):
         # A cancelled receiver discards what it has prefetched, and does not tell the broker.
         weakref.finalize(ack, self._discard, lease)
         return AckableMessage(data=data, ack=ack)
+
+    def _delayed_run(self, lease: Lease[bytes], message: TaskiqMessage) -> Message | None:
+        """Return the message that replaces the run of a schedule if its label `delay` has not passed yet.
+
+        The queue publishes runs without a delay, because it finds missed ones by their due time.
+        """
+        if "run_at" not in lease.headers or lease.published_at is None or not (delay := _delay(message.labels)):
+            return None
+        left = lease.published_at + delay - self.queue.worker_api.now()
+        if left <= 0:
+            return None
+        return replace(_for_queue(self.formatter.dumps(message)), group_id=lease.group_id, delay=left)
 
     async def _refuse(self, lease: Lease[bytes], reason: str) -> None:
         log.warning("message %d of %r becomes a dead letter: %s", lease.seq, lease.group_id, reason)
@@ -265,6 +293,41 @@ class _TaskEnds(TaskiqMiddleware):
             waiting.pop(lease, None)
             running.add_done_callback(partial(self.broker._forget, lease))
         return message
+
+
+class _KeepLabels(TaskiqMiddleware):
+    """Keeps the types of labels for a retry that goes through a schedule source."""
+
+    def pre_execute(self, message: TaskiqMessage) -> TaskiqMessage:
+        _original_labels.set((message.task_id, message.labels))
+        return message
+
+
+class _Kicker(AsyncKicker[..., Any]):
+    """A kicker that keeps the types of its labels when it schedules a task."""
+
+    async def schedule_by_cron(self, /, *args: Any, **kwargs: Any) -> Any:
+        return await self._with_original_labels(super().schedule_by_cron(*args, **kwargs))
+
+    async def schedule_by_interval(self, /, *args: Any, **kwargs: Any) -> Any:
+        return await self._with_original_labels(super().schedule_by_interval(*args, **kwargs))
+
+    async def schedule_by_time(self, /, *args: Any, **kwargs: Any) -> Any:
+        return await self._with_original_labels(super().schedule_by_time(*args, **kwargs))
+
+    async def _with_original_labels(self, scheduling: Awaitable[Any]) -> Any:
+        token = _original_labels.set((self.custom_task_id, self.labels))
+        try:
+            return await scheduling
+        finally:
+            _original_labels.reset(token)
+
+
+class _Task(AsyncTaskiqDecoratedTask[Any, Any]):
+    """A task whose kicker is a `_Kicker`."""
+
+    def kicker(self) -> _Kicker:
+        return _Kicker(self.task_name, self.broker, dict(self.labels), self.return_type)
 
 
 class RqfastResults(AsyncResultBackend[Any]):
@@ -386,14 +449,8 @@ class RqfastSchedules(ScheduleSource):
 
     async def startup(self) -> None:
         """Store the schedules that tasks declare."""
-        for name, task in self._broker.get_all_tasks().items():
-            for number, schedule in enumerate(task.labels.get("schedule", ())):
-                # taskiq would choose another id in each process.
-                schedule.setdefault("schedule_id", f"{name}/{number}")
-        labels = LabelScheduleSource(self._broker)
-        await labels.startup()
         declared = []
-        for one in await labels.get_schedules():
+        for one in self._declared():
             if one.time is None or one.cron or one.interval:
                 declared.append(self._schedule(one, DECLARED))
             elif _seconds_until(one.time):
@@ -401,6 +458,20 @@ class RqfastSchedules(ScheduleSource):
             else:
                 log.info("schedule %r is not stored again, because its time has passed", one.schedule_id)
         await store_schedules(self._broker.queue, DECLARED, declared)
+
+    def _declared(self) -> Iterator[ScheduledTask]:
+        """Yield the entries of the label `schedule`.
+
+        taskiq's `LabelScheduleSource` would choose other ids in each process, and would overwrite the labels of an
+        entry with those of its task.
+        """
+        for name, task in self._broker.get_all_tasks().items():
+            for number, entry in enumerate(task.labels.get("schedule", ())):
+                if task.broker is not self._broker:
+                    log.warning("a schedule of task %r is not stored, because the task has another broker", name)
+                elif entry.keys() & {"cron", "interval", "time"}:
+                    defaults = {"schedule_id": f"{name}/{number}", "labels": {}, "args": [], "kwargs": {}}
+                    yield ScheduledTask(**{**defaults, **entry, "task_name": name, "task_id": None})
 
     async def get_schedules(self) -> list[ScheduledTask]:
         """Return nothing, because `taskiq scheduler` would send each run again. `rqfast schedules list` shows them."""
@@ -413,8 +484,9 @@ class RqfastSchedules(ScheduleSource):
             await queue.worker_api.schedule(*self._schedule(schedule))
         else:
             message = self._message(schedule, schedule.task_id or name)
-            message.labels = {**message.labels, "delay": _seconds_until(schedule.time)}
-            newest = await self._broker._publish(message)
+            # SmartRetryMiddleware has already added the label `delay` to the time of a retry.
+            delay = _seconds_until(schedule.time) + (0 if "_retries" in message.labels else _delay(message.labels))
+            newest = await self._broker._publish(replace(_for_queue(message), delay=delay))
             await queue.unschedule(name)
         # Delete only now, so that a crash loses nothing. Of two calls at once, the later one stays.
         for old in await queue.find(name):
@@ -433,19 +505,21 @@ class RqfastSchedules(ScheduleSource):
         """Return a schedule of the queue.
 
         Raises:
-            ValueError: the queue has no such schedules.
+            ValueError: the queue has no such schedules, or a label is invalid.
         """
         when = timedelta(seconds=task.interval) if isinstance(task.interval, int) else task.interval
         zone = _zone(task.cron_offset, task.schedule_id) if task.cron else None
         rule = Rule.of(task.cron or when, zone, worker=worker)
-        group = _group(task.task_name, task.schedule_id.removeprefix(f"{task.task_name}/"), task.labels)
         message = self._message(task, task.task_id or "")
+        group = _group(task.task_name, task.schedule_id.removeprefix(f"{task.task_name}/"), message.labels)
+        delay, expires = _delay(message.labels), _expires(message.labels)
+        # A run is due after its delay, but the queue counts from the time of the schedule.
+        rule = replace(rule, priority=_priority(message.labels), expires=None if expires is None else delay + expires)
         return Schedule(task.schedule_id, rule, group, _to_json(message.message))
 
     def _message(self, task: ScheduledTask, task_id: str) -> BrokerMessage:
         """Return the message of a scheduled task. If `task_id` is empty, each run gets its own id."""
-        labels = {name: prepare_label(value) for name, value in task.labels.items()}
-        labels["schedule_id"] = prepare_label(task.schedule_id)
+        labels = {name: prepare_label(value) for name, value in self._labels(task).items()}
         message = TaskiqMessage(
             task_id=task_id,
             task_name=task.task_name,
@@ -456,11 +530,55 @@ class RqfastSchedules(ScheduleSource):
         )
         return self._broker.formatter.dumps(message)
 
+    def _labels(self, schedule: ScheduledTask) -> dict[str, Any]:
+        """Return the labels of a schedule with their original types, and the other labels that its task declares."""
+        task = self._broker.find_task(schedule.task_name)
+        declared = {} if task is None else task.labels
+        task_id, sent = _original_labels.get((None, {}))
+        originals = {**declared, **sent} if task_id == schedule.task_id else declared
+        labels = {**declared, **schedule.labels, "schedule_id": schedule.schedule_id}
+        for name, original in originals.items():
+            if labels.get(name) == prepare_label(original)[0]:
+                labels[name] = original
+        # taskiq reads these two only from the task itself.
+        return {name: value for name, value in labels.items() if name not in ("schedule", "types_of_exceptions")}
+
+
+def _for_queue(message: BrokerMessage) -> Message:
+    """Return the message of a task with the options that its labels ask for."""
+    labels = message.labels
+    return Message(
+        _group(message.task_name, message.task_id, labels),
+        _to_json(message.message),
+        _priority(labels),
+        delay=_delay(labels),
+        expires=_expires(labels),
+        key=labels.get("schedule_id", message.task_id),
+    )
+
+
+def _label(labels: dict[str, Any], name: str) -> str | None:
+    """Return the text of a label, or None if it is not set. taskiq sends the value None as "None"."""
+    text = str(labels.get(name))
+    return None if text in ("None", "") else text
+
+
+def _priority(labels: dict[str, Any]) -> int:
+    return validation.priority(int(_label(labels, "priority") or 0))
+
+
+def _delay(labels: dict[str, Any]) -> float:
+    return validation.seconds(float(_label(labels, "delay") or 0), "delay")
+
+
+def _expires(labels: dict[str, Any]) -> float | None:
+    text = _label(labels, "expires")
+    return None if text is None else validation.seconds(float(text), "expires", positive=True)
+
 
 def _group(task: str, own: str, labels: dict[str, Any]) -> str:
     """Return the group that the label names, or one that no other message has. Its prefix can have a limit."""
-    group = labels.get("group")
-    return f"{task}/{own}" if group in (None, "") else str(group)
+    return _label(labels, "group") or f"{task}/{own}"
 
 
 def _seconds_until(moment: datetime) -> float:
