@@ -1,4 +1,7 @@
-"""Runs a worker with a random mix of features, and records what its user sees. `test_mixes.py` has the rules."""
+"""Runs a worker with a random mix of features, and records what its user sees. `test_mixes.py` has the rules.
+
+This mix runs in a `TestWorker`, which neither crashes nor claims ahead by itself. `mix_crashes.py` has real processes.
+"""
 
 from __future__ import annotations
 

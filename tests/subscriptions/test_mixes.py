@@ -1,19 +1,30 @@
-"""The rules that hold for any mix of steps, sleeps, runs, prefetch, limits, if_waiting, expiry and failures."""
+"""The rules that hold for any mix of steps, sleeps, runs, prefetch, limits, if_waiting, expiry and failures.
+
+`mix_crash_rules.py` has the rules for mixes with crashes, outages, periodic jobs and changes of speed.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
+import pkgutil
+import threading
+from datetime import timedelta
 from itertools import pairwise
 from math import inf
 
 import pytest
 
+from rqfast import Context
+from tests.subscriptions import mix_crash_rules, mix_process
+from tests.subscriptions.mix_crashes import CrashMix
 from tests.subscriptions.mixes import GROUPS, LIMITED, Mix
-from tests.subscriptions.place import run
+from tests.subscriptions.place import SECONDS, run, serving, until
 
 # Set RQFAST_MIXES for a longer search.
 SEEDS = range(int(os.environ.get("RQFAST_MIXES", "16")))
+CRASH_SEEDS = SEEDS[: len(SEEDS) * 3 // 8]
 # Each commit moves the queue's time a little.
 MOMENT = 0.01
 COUNTED = ("error", "retry", "defer")
@@ -166,4 +177,117 @@ def test_the_rules_notice_a_fault(mutant, monkeypatch):
     monkeypatch.setattr(f"rqfast.{name}", replacement)
     with pytest.raises(AssertionError) as failure:
         check(SEEDS, [rule])
+    assert failure.traceback[-1].name == rule.__name__
+
+
+def check_crashes(seeds, rules, folder, mutant=None):
+    for seed in seeds:
+        (folder / str(seed)).mkdir()
+        mix = CrashMix(seed, folder / str(seed), mutant)
+        print(mix)
+        mix.play()
+        for rule in rules:
+            rule(mix)
+
+
+@pytest.mark.parametrize("seed", CRASH_SEEDS)
+def test_the_rules_hold_through_crashes_and_outages(seed, tmp_path):
+    check_crashes([seed], mix_crash_rules.CRASH_RULES, tmp_path)
+
+
+def test_an_extra_attempt_follows_a_plain_handler_in_the_same_slot(embedded_place):
+    """The mixes only meet this by chance. The suspect waits for the ack before it, so the worker must send that."""
+    seen, may_end = [], threading.Event()
+    worker = embedded_place.worker()
+
+    @worker.subscriber(concurrency=1, prefetch=4, max_attempts=2, dead_letter=True)
+    def handle(name: str, ctx: Context):
+        seen.append((name, ctx.attempt))
+        may_end.wait(SECONDS)
+
+    async def scenario():
+        async with embedded_place.connect() as queue:
+            await queue.publish("suspect", "suspect")
+            await queue.claim(visibility=1000)
+            await queue.release("suspect")
+            await queue.claim(visibility=1000)
+            await queue.publish("healthy", "healthy")
+            async with serving(worker):
+                await until(lambda: seen, "the healthy message")
+                await queue.release("suspect")
+                attempts = f"SELECT 1 FROM {embedded_place.table('messages')} WHERE attempts=3"
+                await until(lambda: embedded_place.sql(attempts), "the claim of the suspect")
+                await asyncio.sleep(0.05)  # The worker is probably waiting for the slot after this.
+                may_end.set()
+                await until(lambda: worker.counts.acked == 2, "the extra attempt")
+
+    run(scenario())
+    assert seen == [("healthy", 1), ("suspect", 3)]
+
+
+def test_runs_that_are_due_during_a_suspect_are_not_claimed_in_a_loop(embedded_place):
+    """The mixes only meet this by chance. The subscription of all groups gets the runs while it holds all claims."""
+    fences = {}
+    worker = embedded_place.worker()
+
+    # With a single job, the next claim would find nothing, and that ends the hold.
+    @worker.every(timedelta(seconds=1), name="job 1")
+    @worker.every(timedelta(seconds=1), name="job 2")
+    async def job(_: None, ctx: Context):
+        if "suspect" in fences:
+            fences.setdefault("job", ctx.fence)
+
+    @worker.subscriber(max_attempts=3, dead_letter=True)
+    async def handle(name: str, ctx: Context):
+        async def are_runs_ready():
+            await worker.transport.claim(group_id="another worker's group")  # Any client runs the timers.
+            return "job" in fences or len(await worker.transport.groups(prefix="job")) == 2
+
+        fences[name] = ctx.fence
+        await until(are_runs_ready, "a run of each job")
+
+    async def scenario():
+        async with embedded_place.connect() as queue:
+            await queue.publish("suspect", "suspect")
+            await queue.claim()
+            await queue.release("suspect")
+        async with serving(worker):
+            await until(lambda: "job" in fences, "the job")
+
+    run(scenario())
+    assert fences["job"] - fences["suspect"] < 100
+
+
+# The child processes make these replacements.
+CRASH_MUTANTS = {
+    "an interrupted last attempt is final": (
+        "worker.trials.Trials.find_crashed",
+        mix_process.find_always_crashed,
+        mix_crash_rules.a_crash_makes_no_other_message_a_dead_letter,
+    ),
+    "held messages go back with an attempt": (
+        "worker.held.HeldMessages._return",
+        mix_process.return_as_failed,
+        mix_crash_rules.only_failures_and_crashes_cost_an_attempt,
+    ),
+    "a step does not wait for the database": (
+        "worker.delivery.Delivery.call_queue",
+        mix_process.call_once,
+        mix_crash_rules.an_outage_fails_no_handler,
+    ),
+    "a subscription keeps the runs of jobs": (
+        "worker.job_routes.JobRoutes.keep_own",
+        mix_process.keep_all,
+        mix_crash_rules.each_run_reaches_only_its_job,
+    ),
+}
+
+
+@pytest.mark.parametrize("mutant", CRASH_MUTANTS)
+def test_the_rules_for_crashes_notice_a_fault(mutant, tmp_path):
+    name, replacement, rule = CRASH_MUTANTS[mutant]
+    pkgutil.resolve_name(f"rqfast.{name}")
+    with pytest.raises(AssertionError) as failure:
+        # Even seeds have the default prefetch. The search ends at the first one that breaks the rule.
+        check_crashes(range(0, 24, 2), [rule], tmp_path, (name, replacement))
     assert failure.traceback[-1].name == rule.__name__

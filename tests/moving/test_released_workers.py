@@ -1,0 +1,237 @@
+"""Workers of the release 60f7fc7 and of this version share a queue with limits, and some of them are killed."""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections import defaultdict
+from contextlib import closing
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+import rqfast
+from tests.contract.conftest import ENGINES
+from tests.contract.processes import HAS_SIGKILL
+from tests.moving import released_worker
+from tests.moving.released_worker import RATE, RUNNING, clock_of
+from tests.subscriptions.place import Place
+
+RELEASE = "60f7fc7"
+ROOT = Path(__file__).parents[2]
+SECONDS = 40.0
+
+pytestmark = pytest.mark.skipif(not HAS_SIGKILL, reason="no SIGKILL here")
+
+
+@pytest.fixture(scope="module")
+def sources():
+    """The folder with the package of each version."""
+    find = ["git", "cat-file", "-e", f"{RELEASE}^{{commit}}"]
+    if not shutil.which("git") or subprocess.run(find, cwd=ROOT, capture_output=True).returncode:
+        pytest.skip(f"git does not have the commit {RELEASE}")
+    from bench.older import build
+
+    return {"old": build(RELEASE).source, "new": Path(rqfast.__file__).parents[1]}
+
+
+@pytest.fixture(params=["embedded", pytest.param("one node", marks=pytest.mark.cluster("one node"))])
+def fleet(request, sources, tmp_path):
+    with (
+        closing(Place(request.param, ENGINES[request.param](request))) as place,
+        closing(Fleet(place, sources, tmp_path)) as fleet,
+    ):
+        yield fleet
+
+
+class Fleet:
+    """The processes of one queue. The name of a worker begins with its version, "old" or "new"."""
+
+    def __init__(self, place, sources, folder):
+        self.place, self.sources, self.folder = place, sources, folder
+        self.workers, self.killed, self.published = {}, set(), []
+        self.queue = None
+        self._dice = random.Random(0)
+        (folder / "periods").touch()
+        (folder / "notes").touch()
+
+    def close(self):
+        for process in self.workers.values():
+            process.kill()
+            process.wait()
+        if self.queue is not None:
+            self.queue.close()
+
+    def _spawn(self, version, *arguments):
+        command = [sys.executable, released_worker.__file__, self.place.url, self.place.queue, self.folder, *arguments]
+        return subprocess.Popen(command, env=os.environ | {"PYTHONPATH": str(self.sources[version])})
+
+    def create_with_the_release(self):
+        assert self._spawn("old").wait(SECONDS) == 0
+
+    def connect(self):
+        self.queue = rqfast.connect(self.place.url, queue=self.place.queue, clock=clock_of(self.folder))
+
+    def command(self, *arguments):
+        """Return the output of a command of this version, which must succeed."""
+        where = ["--url", self.place.url, "--queue", self.place.queue]
+        done = subprocess.run([sys.executable, "-m", "rqfast.cli", *arguments, *where], capture_output=True, text=True)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def revision(self):
+        schema = json.loads(self.command("schema", "show", "--json"))
+        return schema["queues"][self.place.queue], schema["revisions"][self.place.queue]
+
+    def notes(self):
+        return [json.loads(line) for line in (self.folder / "notes").read_text().split("\n")[:-1]]
+
+    def note(self, *fields):
+        with (self.folder / "notes").open("a") as notes:
+            notes.write(f"{json.dumps(fields)}\n")
+
+    def _until(self, condition, what):
+        end = time.monotonic() + SECONDS
+        while not condition():
+            assert time.monotonic() < end, f"waited {SECONDS:g} s for {what}"
+            ended = {name for name, process in self.workers.items() if process.poll() is not None}
+            assert all((self.folder / f"kill {name}").exists() for name in ended), ended
+            time.sleep(0.02)
+
+    def start(self, **workers):
+        """Start workers, each with the options of its subscription."""
+        for name, options in workers.items():
+            self.workers[name] = self._spawn(name[:3], name, json.dumps(options))
+
+        def packages():
+            return {name: Path(fields[0]) for name, kind, *fields in self.notes() if kind == "started"}
+
+        self._until(lambda: workers.keys() <= packages().keys(), f"{list(workers)} to start")
+        assert all(packages()[name].is_relative_to(self.sources[name[:3]]) for name in workers)
+
+    def publish(self, free, running, rate):
+        """Publish this many messages to groups without a limit, and to those with each kind of limit."""
+        kinds = (("free", 150, free), ("running", 8, running), ("rate", 12, rate))
+        groups = [f"{kind}/{self._dice.randrange(size)}" for kind, size, count in kinds for _ in range(count)]
+        self._dice.shuffle(groups)
+        self.queue.publish_many([(group, number) for number, group in enumerate(groups, len(self.published))])
+        self.published += groups
+
+    def kill(self, name):
+        """Let a worker get SIGKILL in a handler, while all workers are busy."""
+        before = len(self.notes())
+        self.publish(free=600, running=60, rate=RATE + 5)
+        self._until(lambda: len(self.notes()) > before + 300, "the first messages")
+        (self.folder / f"kill {name}").touch()
+
+        def is_dead():
+            if self._is_quiet():
+                self.publish(free=50, running=5, rate=0)
+            return self.workers[name].poll() is not None
+
+        self._until(is_dead, f"{name} to die")
+        assert self.workers[name].returncode == -signal.SIGKILL
+        self.killed.add(name)
+        self.note(name, "died")
+
+    def _is_quiet(self):
+        """Release the groups of dead workers. Return whether all groups that are left wait for the rate."""
+        groups = self.queue.groups(limit=1000)
+        held = [one for one in groups if one.state == "running"]
+        if abandoned := [one.group_id for one in held if one.worker_id.partition("@")[0] in self.killed]:
+            self.queue.release(abandoned)
+        return not held and all(one.limited_by == "rate/" for one in groups)
+
+    def finish_period(self):
+        """Wait until the workers have done all that the rate allows. Then begin its next period."""
+        self._until(self._is_quiet, "the workers to finish")
+        self.note("test", "period")
+        with (self.folder / "periods").open("a") as periods:
+            periods.write(".")
+
+    def stop(self):
+        alive = [process for name, process in self.workers.items() if name not in self.killed]
+        for process in alive:
+            process.terminate()
+        assert [process.wait(SECONDS) for process in alive] == [0] * len(alive)
+
+
+def check_order_and_limits(notes):
+    running, claims = {}, 0
+    for name, kind, *fields in notes:
+        if kind == "begins":
+            number, group, _ = fields
+            assert group not in [other for _, other in running.values()], (name, fields, running)
+            running[number] = name, group
+            assert sum(other.startswith("running/") for _, other in running.values()) <= RUNNING, running
+            claims += group.startswith("rate/")
+            assert claims <= RATE, (name, fields)
+        elif kind == "ends":
+            del running[fields[0]]
+        elif kind == "died":
+            running = {number: call for number, call in running.items() if call[0] != name}
+        elif kind == "period":
+            claims = 0
+
+
+def check_repetitions(notes, killed):
+    """Only a killed worker repeats a message or costs an attempt, and that is one message of a group."""
+    calls = defaultdict(list)
+    for name, kind, *fields in notes:
+        if kind == "begins":
+            number, group, attempt = fields
+            calls[group].append((number, attempt, name))
+    repeated = set()
+    for group, in_order in calls.items():
+        for (number, attempt, name), (following, next_attempt, _) in pairwise(in_order):
+            assert number <= following, (group, in_order)
+            if number == following:
+                assert name in killed and next_attempt > attempt, (group, in_order)
+                repeated.add(name)
+        last_attempts = {number: attempt for number, attempt, _ in in_order}
+        assert sum(last_attempts.values()) - len(last_attempts) <= len(killed), (group, in_order)
+    assert repeated == killed
+
+
+def test_both_versions_share_a_queue_with_limits_and_crashes(fleet):
+    fleet.create_with_the_release()
+    fleet.start(old1={})
+    assert fleet.revision() == (4, 1)
+
+    # The new version upgrades the tables while the old worker runs.
+    fleet.start(new1={}, new2={"prefetch": 20})
+    upgraded = fleet.revision()
+    assert upgraded >= (4, 3)
+    fleet.connect()
+    fleet.kill("new1")
+    fleet.finish_period()
+    fleet.start(old2={"prefetch": 20})
+    fleet.kill("old1")
+    fleet.finish_period()
+
+    # This is a rollback. Old workers open the upgraded tables, and only they get what the last new worker has left.
+    fleet.kill("new2")
+    fleet.start(old3={})
+    fleet.finish_period()
+
+    # The next deploy brings the new version back.
+    fleet.start(new3={})
+    fleet.kill("old2")
+    while fleet.queue.groups():
+        fleet.finish_period()
+    fleet.stop()
+
+    notes = fleet.notes()
+    assert {fields[0] for _, kind, *fields in notes if kind == "ends"} == set(range(len(fleet.published)))
+    assert fleet.queue.dead_letters() == []
+    check_order_and_limits(notes)
+    check_repetitions(notes, fleet.killed)
+    assert fleet.revision() == upgraded
+    fleet.command("verify")
