@@ -138,6 +138,24 @@ def test_hundreds_of_held_messages_survive_three_that_crash(place, tmp_path):
         assert numbers == sorted(numbers) and set(numbers) == set(range(group, 3000, 600)) - poisons
 
 
+def test_a_message_that_has_crashed_alone_is_not_tried_after_another_crash(place, tmp_path):
+    options = {"max_attempts": 2, "dead_letter": True}
+    worker, handler = place.worker(), Together()
+    worker.subscriber(name="handle", **options)(handler)
+
+    async def scenario():
+        async with place.connect() as queue:
+            await queue.publish("g", "poison")
+            await crash(queue)
+            assert await asyncio.to_thread(Child(place, tmp_path, "exits", subscription=options).ended) == 9
+            await queue.release("g")
+            await crash(queue)
+        return await worker.serve(burst=True)
+
+    assert run(scenario()).dead == 1 and handler.seen == []
+    assert place.sql(f"SELECT * FROM {place.table('trials')}") == []
+
+
 def test_slow_suspects_hold_other_subscriptions_only_at_first(embedded_place, monkeypatch):
     monkeypatch.setattr(suspects, "MIN_HOLD", 0.05)
     monkeypatch.setattr(suspects, "MAX_HOLD", 0.1)

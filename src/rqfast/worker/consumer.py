@@ -144,7 +144,10 @@ class Consumer:
         """Return the messages that are for this subscription. The runs of periodic jobs go to their jobs."""
         if self.routes is None or not has_scheduled(claimed):
             return claimed
-        return await self.routes.keep_own(self, claimed)
+        own = await self.routes.keep_own(self, claimed)
+        if not own:
+            self._quarantine.release(self)
+        return own
 
     async def _admit(self, own: list[Delivery]) -> list[Delivery]:
         """Return the messages that may go to the handler now. The others go back to the queue."""
@@ -163,7 +166,7 @@ class Consumer:
     async def _call(self, admitted: list[Delivery]) -> None:
         """Give messages to the slots. Those that find no free slot are held."""
         if admitted:
-            self.held.add(admitted)
+            self.held.add(admitted, is_ahead=not self._room.may_wait)
             self.slots.fill()
         if admitted and self._room.seconds_for(len(self.held) + self.slots.count) < LINGER:
             # A request costs more than waiting for these handlers.

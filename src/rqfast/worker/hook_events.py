@@ -55,8 +55,7 @@ class EventEmitter:
 
     def extended(self, delivery: Delivery, seconds: float) -> None:
         """Report that the lease was extended, and how long the call took."""
-        # A held message or a suspect may still wait for its handler. Hooks first hear of it in `claimed`.
-        if self.hooks.extended and delivery.has_started:
+        if self.hooks.extended:
             message = delivery.message
             event = Event(self._name, message.group_id, message.seq, message.attempts, seconds, queue=self._queue)
             call_hooks(self.hooks.extended, "extended", event)

@@ -106,12 +106,15 @@ class LeaseRenewer:
     async def _extend(self, consumer: Consumer, due: list[Delivery]) -> None:
         loop = asyncio.get_running_loop()
         start = loop.time()
+        # Hooks first hear of a held message in `claimed`.
+        started = {one for one in due if one.has_started}
         lost = await self._source(consumer).extend([one.message for one in due], consumer.visibility)
         lost_ids = {id(message) for message in lost}
         for delivery in due:
             if id(delivery.message) not in lost_ids:
                 consumer.counts.extended += 1
-                consumer.events.extended(delivery, loop.time() - start)
+                if delivery in started:
+                    consumer.events.extended(delivery, loop.time() - start)
             elif delivery.state in (State.CLAIMED, State.RUNNING):
                 # In other states, a settlement may have ended the lease, and its result tells.
                 delivery.lease_lost = True

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from ..errors import RqfastError
 from .delivery import Delivery, State
+from .outages import LOG_INTERVAL
 from .trials import Trials
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 MAX_WAIT = 2.0
 CHECK_INTERVAL = 0.005
 
-# For how many seconds in all the worker holds its claims, and how long a suspect waits in the queue for its turn. The
+# For how many seconds in all the worker holds its claims, and how long a suspect waits in the queue at most. The
 # time is random, so that a message cannot crash each time just when other suspects are claimed.
 MIN_HOLD, MAX_HOLD = 4.0, 6.0
 
@@ -60,7 +61,7 @@ class Quarantine:
         self.holder: Consumer | None = None
         self._trials = trials
         self._suspect: Delivery | None = None
-        self._since = self._held_since = self._seconds_left = self._next_extra = 0.0
+        self._since = self._held_since = self._seconds_left = self._next_extra = self._next_log = 0.0
         self._last_seen = -math.inf
         self._ended = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
@@ -86,6 +87,10 @@ class Quarantine:
         if suspects:
             if time.monotonic() - self._last_seen > QUIET_SECONDS and self._is_free:
                 self._seconds_left = random.uniform(MIN_HOLD, MAX_HOLD)
+                log.warning(
+                    "%s: the previous attempt of %s was interrupted, as by a crash; such messages run one at a time",
+                    consumer.name, suspects[0], extra=suspects[0].log_fields,
+                )  # fmt: skip
             self._last_seen = time.monotonic()
             if self._is_free and (first := next(filter(self._may_hold, suspects), None)):
                 self._hold(consumer, first)
@@ -168,29 +173,33 @@ class Quarantine:
             if suspect is self._suspect:
                 await self._prepare(consumer, suspect)
             elif suspect.is_suspect and not await self._take_turn(suspect):
-                delay = random.uniform(MIN_HOLD, MAX_HOLD) if self.holder is None else 0.0
+                delay = random.uniform(MIN_HOLD / 4, MAX_HOLD) if self.holder is None else 0.0
                 consumer.parked_until = max(consumer.parked_until, time.monotonic() + delay + SLOW_SECONDS)
                 consumer.settler.unclaim([suspect], delay)
             if not consumer.is_serving:
                 consumer.settler.unclaim([suspect])
             yield suspect.state is State.CLAIMED and consumer.held.may_start(suspect)
         finally:
-            self._trials.end_soon(suspect)
+            self._trials.end_soon(suspect, consumer.settler)
             self._last_seen = time.monotonic()
             self._ended.set()
             self._ended = asyncio.Event()
 
     async def _prepare(self, consumer: Consumer, suspect: Delivery) -> None:
         """Wait until a crash would not count for other messages. The suspect's lease is extended meanwhile."""
-        patience = MAX_WAIT
-        if _is_extra(suspect):
-            patience = MAX_SECONDS
+        patience = MAX_SECONDS if _is_extra(suspect) else MAX_WAIT
+        if _is_extra(suspect) and time.monotonic() >= self._next_log:
+            self._next_log = time.monotonic() + LOG_INTERVAL
             log.warning(
                 "%s: the last attempt of %s was interrupted while other messages ran; it gets one more, and this "
                 "worker starts nothing else until that has ended", consumer.name, suspect, extra=suspect.log_fields,
             )  # fmt: skip
         while self.holder is consumer and consumer.is_serving and self._are_others_busy(patience):  # noqa: ASYNC110
             await asyncio.sleep(CHECK_INTERVAL)
+        if suspect.message.remaining() < consumer.visibility * 0.9:
+            # Its handler gets a whole lease, like any other.
+            with suppress(RqfastError):
+                await suspect.extend(consumer.visibility)
         self._since = time.monotonic()
         if self.holder is consumer and _is_extra(suspect):
             self._release_in(MAX_SECONDS)

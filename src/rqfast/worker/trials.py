@@ -11,8 +11,12 @@ from ..errors import RqfastError
 from ..transport.worker_api import WorkerApi
 from .delivery import Delivery
 from .outages import OUTAGES, Pause
+from .settlement import Settler
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
+
+# How many earlier attempts of a message are looked up.
+MAX_LOOKED_UP = 10
 
 
 class Trials:
@@ -34,27 +38,37 @@ class Trials:
             await self._write([[self._sql["trial_end"], delivery.trial]])
             delivery.trial = ""
 
-    def end_soon(self, delivery: Delivery) -> None:
+    def end_soon(self, delivery: Delivery, settler: Settler) -> None:
+        """End a trial in the background. One that has crashed stays until its message is a dead letter."""
+
+        async def end() -> None:
+            if delivery.is_suspect or await settler.wait(delivery):
+                await self.end(delivery)
+
         if delivery.trial:
-            task = asyncio.create_task(self.end(delivery))
+            task = asyncio.create_task(end())
             self._ending.add(task)
             task.add_done_callback(self._ending.discard)
 
     async def find_crashed(self, interrupted: list[Delivery]) -> None:
-        """Set `trial` of those messages whose previous attempt was one."""
-        if not interrupted:
+        """Set `trial` of those messages that have crashed in one. Another crash may have interrupted them since."""
+        names = {
+            _name(one, attempt): one
+            for one in interrupted
+            for attempt in range(one.subscription.max_attempts or 1, one.message.attempts)[-MAX_LOOKED_UP:]
+        }
+        if not names:
             return
-        names = [_name(one, one.message.attempts - 1) for one in interrupted]
         try:
-            [rows] = await self._api.read(["trials_found"], [[self._sql["trials_found"], orjson.dumps(names).decode()]])
-            found = {row[0] for row in rows}
+            statement = [self._sql["trials_found"], orjson.dumps(list(names)).decode()]
+            found = [row[0] for row in (await self._api.read(["trials_found"], [statement]))[0]]
         except OUTAGES:
             return
         except RqfastError:
             # A restore has removed the table. No trial can be stored, so extra attempts would never end.
-            found = set(names)
-        for delivery, name in zip(interrupted, names, strict=True):
-            delivery.trial = name if name in found else ""
+            found = list(names)
+        for name in found:
+            names[name].trial = name
 
     async def _write(self, statements: list[list[str]]) -> None:
         pause = Pause()
