@@ -170,11 +170,11 @@ class Consumer:
             self.slots.fill()
         if admitted and self._room.seconds_for(len(self.held) + self.slots.count) < LINGER:
             # A request costs more than waiting for these handlers.
-            timer = self.loop.call_later(LINGER, self._changed.set)
-            while self.slots.count and self.loop.time() < timer.when():
-                self._changed.clear()
-                await self._changed.wait()
-            timer.cancel()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LINGER):
+                    while self.slots.count:
+                        self._changed.clear()
+                        await self._changed.wait()
             self._changed.set()
 
     async def _settle(self) -> list[Delivery]:

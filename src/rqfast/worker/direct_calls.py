@@ -143,8 +143,11 @@ class TaskCalls(DirectCalls):
     async def _call(self, delivery: Delivery) -> None:
         following = None
         try:
-            await _started()
-            payload = self._runner.decode(delivery.message)
+            try:
+                await _started()
+                payload = self._runner.decode(delivery.message)
+            except BaseException:
+                return  # The slot decodes it again, and applies on_undecodable.
             if attempt := self._begin(delivery):
                 attempt.task = asyncio.current_task(self._loop)
                 try:
@@ -152,8 +155,6 @@ class TaskCalls(DirectCalls):
                 except BaseException as raised:
                     result, error = None, raised
                 following = self._end(delivery, attempt, result, error)
-        except BaseException:
-            return  # The slot decodes it again, and applies on_undecodable.
         finally:
             if following is not None:
                 self._start(following)

@@ -22,6 +22,8 @@ MAX_MESSAGES = 1000
 MAX_BYTES = 16 << 20
 # The room grows by at least this with each request, and shrinks to this part if it is too large.
 MIN_GROWTH, SHRINK = 16, 0.75
+# Until it has been too large for a backlog, it grows by this part of itself.
+FIRST_GROWTH = 0.5
 # The pace is an average over about this many seconds of work.
 PACE_SECONDS = 0.1
 # Nothing is claimed ahead if the limits were not read within this many seconds.
@@ -122,7 +124,7 @@ class FixedRoom(Room):
 class AdaptiveRoom(Room):
     """Room for what the handlers finish in `HORIZON` seconds.
 
-    It grows slowly, and shrinks when no other group is left in the queue. So other workers always find some.
+    It shrinks when no other group is left in the queue, and then grows slowly. So other workers find some.
     """
 
     def __init__(self, subscription: Subscription, concurrency: int, limits: KnownLimits) -> None:
@@ -130,7 +132,7 @@ class AdaptiveRoom(Room):
         self._limits = limits
         self._room = self._base
         self._taken = 0
-        self._has_backlog = False
+        self._has_backlog = self._has_met_end = False
         self._mean_bytes = 1.0
         self._groups: list[str] = []
 
@@ -139,12 +141,15 @@ class AdaptiveRoom(Room):
         count = free = self._base - taken
         # Only a request with new outcomes claims ahead. Otherwise the handlers or the messages may have changed.
         if calls and self._has_backlog:
-            self._room = max(self._base, min(self._room + max(self._base, MIN_GROWTH), self._largest()))
+            self._room = max(self._base, min(self._room + self._growth(), self._largest()))
             is_quick = self.seconds_for(self._room) < LINGER
             # One half is claimed while the other one is handled, unless that takes no time.
             count = max(free, min(self._room - taken, self._room if is_quick else max(self._base, self._room // 2)))
         self.may_wait = count <= max(0, free)
         return count
+
+    def _growth(self) -> int:
+        return max(self._base, MIN_GROWTH, 0 if self._has_met_end else int(self._room * FIRST_GROWTH))
 
     def _largest(self) -> int:
         largest = min(HORIZON / max(self.seconds_for(1), 1e-9), MAX_MESSAGES, MAX_BYTES / self._mean_bytes)
@@ -165,6 +170,7 @@ class AdaptiveRoom(Room):
         self._has_backlog = len(claimed) >= min(wanted, self._base) and not self._has_one_group
         if has_all and settled:
             self._room = max(self._base, int(min(self._room, self._taken + len(claimed)) * SHRINK))
+            self._has_met_end = self._room > self._base
         if claimed:
             self._groups = groups
             size = sum([len(raw) for one in claimed if isinstance(raw := one.message.raw, str | bytes)])

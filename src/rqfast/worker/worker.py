@@ -306,6 +306,7 @@ class Worker(OldWorker):
         try:
             asyncio.set_event_loop(loop)
             with stop_on_signals(loop, self._on_signal):
+                # A subclass may have a `serve` without arguments.
                 return loop.run_until_complete(self.serve(burst=burst) if burst else self.serve())
         finally:
             _cancel_remaining_tasks(loop)
