@@ -350,7 +350,7 @@ class Subscriber(_Client):
         async with transport:
             journal.write({"event": "ready"})
             name = self._job.who
-            has_defaults = int(name.removeprefix("s")) % 3 == 0
+            has_defaults = int(name.removeprefix("s").partition("-")[0]) % 3 == 0
             prefix = self._choose(DEFAULT_SUBSCRIBER_PREFIXES if has_defaults else SUBSCRIBER_PREFIXES)
             RecordedTransport(transport, journal, prefix)
             plan = self._plan
