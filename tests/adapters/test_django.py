@@ -115,16 +115,18 @@ work({alias!r}, mail)
     assert in_project(tmp_path, program, TASKS={alias: IN_FILE, "default": IN_FILE}) == ["own", "READY", "mail"]
 
 
-def test_a_task_whose_workers_died_counts_only_their_attempts(tmp_path: Path) -> None:
-    program = """
-result = say.enqueue("a third time")
-for dying in ("first", "second"):
-    assert task_backends["default"].transport.claim(dying, 0.01, wait=30)
+@pytest.mark.parametrize(("attempts", "said"), [(1, ["FAILED 1"]), (2, ["once more", "SUCCESSFUL 3"])])
+def test_a_task_whose_workers_died_counts_only_their_attempts(tmp_path: Path, attempts: int, said: list[str]) -> None:
+    """Nothing shows that this task has killed them. So it gets one more attempt, unless it has only one."""
+    program = f"""
+result = say.enqueue("once more")
+for _ in range({attempts}):
+    assert task_backends["default"].transport.claim("dying", 0.01, wait=30)
 work("default", result)
 print(result.status, result.attempts)
 """
-    backend = {**IN_FILE, "OPTIONS": {"url": "a.db", "max_attempts": 2}}
-    assert in_project(tmp_path, program, TASKS={"default": backend}) == ["FAILED 2"]
+    backend = {**IN_FILE, "OPTIONS": {"url": "a.db", "max_attempts": attempts}}
+    assert in_project(tmp_path, program, TASKS={"default": backend}) == said
 
 
 def test_groups_work_with_the_backend_for_tests(tmp_path: Path) -> None:
