@@ -1,4 +1,4 @@
-"""An idle worker is cheap, and nothing optional stands in the way of a claim."""
+"""An idle worker sends few requests, and its claims do not depend on optional reads."""
 
 from __future__ import annotations
 

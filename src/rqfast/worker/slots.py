@@ -1,4 +1,4 @@
-"""The slots of a subscription. Each takes held messages and calls the handler, until none is left."""
+"""Calls the handler of a subscription for the messages that it holds."""
 
 from __future__ import annotations
 
