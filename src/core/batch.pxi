@@ -201,6 +201,12 @@ cdef class Batch:
         return any([call._has_caller() for call in self.calls()])
 
     @property
+    def claims_ahead(self):
+        """True if any claim has `is_ahead`."""
+        cdef ClaimSet one
+        return any([one.is_ahead for one in self.claim_sets])
+
+    @property
     def stream_calls(self):
         """How many of its operations belong to streams."""
         cdef Operation call
@@ -308,6 +314,7 @@ cdef class Batch:
             return self.new_set(call)
         for claim_set in self.claim_sets:
             if (not claim_set.run and claim_set.visibility == call.visibility and claim_set.min_priority == call.min_priority
+                    and claim_set.is_ahead == call.is_ahead
                     and (claim_set.group_filter is call.group_filter or claim_set.group_filter == call.group_filter)):
                 return claim_set
         if len(self.claim_sets) - self.runs >= MAX_CLAIM_SETS:
@@ -320,6 +327,7 @@ cdef class Batch:
         claim_set.min_priority = call.min_priority
         claim_set.worker = call.worker
         claim_set.run = call.run
+        claim_set.is_ahead = call.is_ahead
         claim_set.group_filter = call.group_filter
         claim_set.claims = []
         self.claim_sets.append(claim_set)

@@ -15,6 +15,12 @@ cdef str _text(object rows):
     return None if rows is None else _json(rows)
 
 
+cdef tuple _claim_fields(ClaimSet one):
+    # A hub that does not know claims ahead refuses a longer row.
+    fields = one.visibility, one.min_priority, one.limit, one.run, one.group_filter, one.token
+    return fields + (True,) if one.is_ahead else fields
+
+
 cdef bint _is_list_of_names(object names) except -1:
     return type(names) is list and {type(name) for name in names} == {str}
 
@@ -46,7 +52,7 @@ def encode_request(Request request not None):
         [request.acks_runs, request.settles_runs, request.buries, request.defers],
         publishes, groups, request.has_options, request.has_dependents,
         _raw(request.dedup_ids), request.window,
-        [(one.visibility, one.min_priority, one.limit, one.run, one.group_filter, one.token) for one in request.claims],
+        [_claim_fields(one) for one in request.claims],
         request.cleanup_priority, request.after_claims, request.needed_acks, request.needed_others, request.new_ids])
 
 
@@ -100,13 +106,15 @@ def decode_request(list fields not None):
         request.plain_publishes = [_plain_publish(group, event) for group, event in publishes or ()]
     if ids is not None and len(ids) != request.publish_count:
         raise ValueError("the dedup ids are not what they should be")
-    for visibility, min_priority, limit, run, only, token in claims:
+    for visibility, min_priority, limit, run, only, token, *is_ahead in claims:
         one = ClaimSet.__new__(ClaimSet)
+        one.is_ahead = is_ahead == [True]
         one.visibility, one.min_priority, one.limit, one.run = visibility, min_priority, limit, run
         one.group_filter = None if only is None else tuple(only)
         one.token = token
         one.claims = []
         if (f":{request.lane}.{request.number}." not in one.token or not 0 <= one.min_priority < 5
+                or (is_ahead and (one.run or not one.is_ahead))
                 or not 0 < one.limit <= MOST_CLAIMED or (one.group_filter is not None and len(one.group_filter) != 2)):
             raise ValueError("a claim is not what it should be")
         if one.group_filter is not None and not _is_list_of_names(_loads(one.group_filter[1])):

@@ -427,6 +427,8 @@ cdef class Claim(Operation):
     `deadline` is when the current request times out. The caller waits for a message until `wait_until`, and for the whole
     call until `call_deadline`. `has_polled` is True after a poll has found no message for it. `applied` is True if an earlier
     request has taken effect: it committed the `ack=`, or claimed leases that ended on the way.
+
+    With `is_ahead`, it may leave large events in the queue. See sql/queue/ahead.sql.
     """
 
     cdef readonly str worker
@@ -439,6 +441,7 @@ cdef class Claim(Operation):
     cdef public double wait_until
     cdef public double call_deadline
     cdef public bint has_polled
+    cdef public bint is_ahead
     cdef public bint applied
     cdef readonly Settlement ack
     cdef bint ack_lost

@@ -10,7 +10,7 @@ cpdef enum _Statement:
     M_RUNNING, OCCUPIED, ROOM, LIMIT_CLAIM_DROP, LIMIT_CLAIM, LIMIT_REFUSE_DROP, LIMIT_REFUSE, LIMIT_FREE_DROP, LIMIT_FREE
     G_LINE, OPENING, OPENING_DO, LEAVING, LEAVING_DO
     LINE_PICK, LINE_GATHER, LINE_OPEN, LINE_CLOSE, ASK_PASSED, ASK_LIST, ASK_PREFIX, ASK_INDEXED, ASK_END
-    LIMIT_REFUND, TURN_REFUND
+    LIMIT_REFUND, TURN_REFUND, CLAIM_SURPLUS_REFUND, CLAIM_SURPLUS
     CLAIM_ANY, CLAIM_1, CLAIM_2, CLAIM_3, CLAIM_4, CLAIM_HEADS, CLAIM_READ, TIDY, TIDY_HIGH
     OUTCOME, OUTCOME_HIGH, OUTCOME_AGAIN
     RUN_CLAIM, RUN_READ, RUN_ACKS, RUN_ACK_VERDICT, RUN_SETTLE_VERDICT, RUN_REST, RUN_EXTEND
@@ -312,6 +312,13 @@ cdef class Program:
         return 0
 
     cdef int _choose_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
+        self._stamp_groups(claims, count)
+        if claims.is_ahead:
+            self._add(CLAIM_SURPLUS_REFUND, [AHEAD_BYTES // count, claims.visibility])
+            self._add(CLAIM_SURPLUS, [AHEAD_BYTES // count, claims.visibility])
+        return 0
+
+    cdef int _stamp_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
         kind = claims._kind()
         if kind is None:
             return self._add(CLAIM_ANY + claims.min_priority, [count, claims.visibility])

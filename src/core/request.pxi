@@ -3,12 +3,13 @@
 
 @cython.final
 cdef class ClaimSet:
-    """Claims with the same visibility, min_priority and groups, which share a token. Or a single run."""
+    """Claims with the same visibility, min_priority, groups and `is_ahead`, which share a token. Or a single run."""
 
     cdef double visibility
     cdef int min_priority
     cdef Py_ssize_t limit
     cdef bint run
+    cdef bint is_ahead
     cdef tuple group_filter
     cdef list claims
     cdef str token
@@ -19,7 +20,7 @@ cdef class ClaimSet:
 
     cdef tuple _key(self):
         # Sets with equal keys can share a statement.
-        return (self.token if self.run else None), self.visibility, self.min_priority, self.group_filter
+        return (self.token if self.run else None), self.visibility, self.min_priority, self.group_filter, self.is_ahead
 
 
 @cython.final

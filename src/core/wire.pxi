@@ -28,6 +28,9 @@ cdef enum:
     # A line is due.
     TRY_NEXT = 4096
 
+# A claim ahead of a worker's handlers takes at most AHEAD_BYTES of events, and MAX_LARGE events that exceed their share.
+AHEAD_BYTES, MAX_LARGE = 16 << 20, 16
+
 # What a parked message has instead of a token.
 cdef str PARKED = "__parked__"
 
@@ -36,7 +39,7 @@ CONSTANTS = {
     "NACK": OP_NACK, "PARK": OP_PARK, "DEFER": OP_DEFER, "EXTEND": OP_EXTEND, "DEAD": OP_DEAD, "UNCLAIM": OP_UNCLAIM,
     "ALWAYS_PUBLISH": ALWAYS_PUBLISH, "SKIP": SKIP, "REPLACE": REPLACE,
     "TIMER_DUE": TIMER_DUE, "GROUPS_WAIT": GROUPS_WAIT, "TRY_NEXT": TRY_NEXT,
-    "PARKED": f"'{PARKED}'",
+    "PARKED": f"'{PARKED}'", "MAX_LARGE": MAX_LARGE,
 }
 
 # The JSON lists that the core sends, each with the function that writes it. In SQL, {publish.key} is 7.

@@ -22,6 +22,8 @@ DEAD: Final[int]
 UNCLAIM: Final[int]
 MAX_CLAIM_SETS: Final[int]
 MAX_RUNS: Final[int]
+AHEAD_BYTES: Final[int]
+MAX_LARGE: Final[int]
 STATEMENTS: Final[tuple[str, ...]]
 FIELDS: Final[tuple[str, ...]]
 
@@ -400,6 +402,7 @@ class Claim(Operation):
     wait_until: float
     call_deadline: float
     has_polled: bool
+    is_ahead: bool
     applied: bool
     ack: Settlement | None
     def __init__(
@@ -521,6 +524,7 @@ class Batch:
     exclusive: bool
     acks_count: int
     has_run_acks: bool
+    claims_ahead: bool
     is_waited_for: bool
     has_callers: bool
     is_splittable: bool

@@ -10,7 +10,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from contextlib import closing
 from itertools import pairwise
 from pathlib import Path
@@ -20,6 +20,7 @@ import pytest
 import rqfast
 from tests.contract.conftest import ENGINES
 from tests.contract.processes import HAS_SIGKILL
+from tests.hub import HubProcess
 from tests.moving import released_worker
 from tests.moving.released_worker import RATE, RUNNING, clock_of
 from tests.subscriptions.place import Place
@@ -235,3 +236,23 @@ def test_both_versions_share_a_queue_with_limits_and_crashes(fleet):
     check_repetitions(notes, fleet.killed)
     assert fleet.revision() == upgraded
     fleet.command("verify")
+
+
+@pytest.mark.parametrize("version", ["old", "new"])
+def test_a_worker_claims_ahead_behind_a_hub_of_each_version(sources, version, tmp_path, monkeypatch, caplog):
+    url, sizes = str(tmp_path / "queue.db"), Counter()
+    with rqfast.connect(url) as queue:
+        queue.publish_many((f"g{n}", "x" * 1_000_000 * (n >= 150)) for n in range(250))
+    with monkeypatch.context() as patch:
+        patch.syspath_prepend(sources[version])
+        hub = HubProcess(url)
+    with hub:
+        worker = rqfast.Worker(url, hub=hub.address)
+
+        @worker.subscriber(max_attempts=5, dead_letter=True)
+        async def handle(event, ctx: rqfast.Context):
+            sizes[ctx.fence] += len(event)
+
+        assert worker.run(burst=True).acked == 250
+    assert max(sizes.values()) <= 16_000_000
+    assert not caplog.records

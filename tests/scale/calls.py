@@ -121,6 +121,22 @@ def unclaim(queue: Queue, counted: Counted) -> None:
     queue.purge("a/new/0")
 
 
+def claims_ahead(queue: Queue, counted: Counted) -> None:
+    """Only a worker sends this. The events exceed their share of the bytes, so it leaves some."""
+    inside: Any = queue
+    groups = [f"b/large/{n}" for n in range(20)]
+    queue.publish_many((group, "x" * 90_000) for group in groups)
+    claim = Claim("w", VISIBILITY, 0, 200, True, group_filter=("prefix", '["b/large/","b/large0"]'))
+    claim.is_ahead, claim.future = True, ResultSlot()
+    batcher = Batcher(1, 1000, 10_000)
+    batcher.add(claim)
+    with counted("claim ahead"):
+        inside._dispatcher._database.run(batcher.next_batch(0))
+    for group in groups:
+        queue.release(group)
+        queue.purge(group)
+
+
 def many_waiting_claims(queue: Queue, counted: Counted) -> None:
     """Only an async transport sends this."""
     inside: Any = queue
@@ -213,6 +229,7 @@ CALLS: dict[str, Calls] = {
     "publishes": publishes,
     "settlements": settlements,
     "unclaim": unclaim,
+    "claims ahead": claims_ahead,
     "many waiting claims": many_waiting_claims,
     "stored procedures": stored_procedures,
     "hub": through_a_hub,

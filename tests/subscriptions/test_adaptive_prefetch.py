@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from rqfast import Ack, Context, Retry, Worker
+from rqfast import Ack, Column, Context, Inbox, Retry, Worker
 from rqfast.testing import TestWorker
 from tests.subscriptions.place import SECONDS, run, serving, until
 
@@ -98,6 +98,83 @@ def test_it_is_off_only_where_it_would_change_a_promise(embedded_place, options,
 
 def test_large_events_are_not_held_ahead(embedded_place):
     assert largest_claim(embedded_place, messages=90, size=1_000_000) <= 16
+
+
+def sizes_that_jump(small, large):
+    """Yield one event for each group. The claims are at their largest when the large events begin."""
+    yield from ((f"g/a{n:05}", [n, ""]) for n in range(small))
+    yield from ((f"g/b{n:05}", [small + n, "x" * 200_000]) for n in range(large))
+
+
+@pytest.mark.parametrize("options", [{}, {"prefix": "g/"}, {"batch": 5}], ids=str)
+def test_a_claim_leaves_events_that_are_suddenly_large(place, options):
+    worker, sizes, seen = place.worker(), Counter(), []
+
+    async def one(event, ctx: Context):
+        sizes[ctx.fence] += len(event[1])
+        seen.append((event[0], ctx.attempt))
+
+    async def many(events: list, contexts):
+        for event, ctx in zip(events, contexts, strict=True):
+            await one(event, ctx)
+
+    worker.subscriber(**options, **CAP)(many if "batch" in options else one)
+
+    async def scenario():
+        async with place.connect() as queue:
+            await queue.publish_many(sizes_that_jump(3000, 300))
+        await worker.serve(burst=True)
+
+    run(scenario())
+    assert sorted(seen) == [(n, 1) for n in range(3300)]
+    assert max(sizes.values()) < 21_000_000
+
+
+def test_a_claim_leaves_rows_that_are_suddenly_large(place):
+    worker, seen, table = place.worker(), [], f"jobs_{place.queue}"
+    place.execute(f"CREATE TABLE {table}(id INTEGER PRIMARY KEY, target TEXT, until REAL, payload TEXT)")
+    place.execute(
+        "WITH RECURSIVE numbers(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM numbers WHERE n<3300) "
+        f"INSERT INTO {table}(target, payload) SELECT 1000+n, json_array(n, hex(zeroblob((n>3000)*100000))) FROM numbers"
+    )
+    # Rows that go back never reach the handler, so the database notes each claim.
+    place.execute(f"CREATE TABLE {table}_claims(until REAL, size INT)")
+    place.execute(
+        f"CREATE TRIGGER {table}_note AFTER UPDATE OF until ON {table} WHEN NEW.until NOTNULL "
+        f"BEGIN INSERT INTO {table}_claims VALUES(NEW.until, length(NEW.payload)); END"
+    )
+    identity = Column("id", generated=True)
+    inbox = Inbox.describe(table, id=identity, group="target", locked_until="until", payload="payload")
+
+    @worker.subscriber(inbox)
+    async def handle(event):
+        seen.append(event[0])
+
+    worker.run(burst=True)
+    sizes = place.sql(f"SELECT sum(size) FROM {table}_claims GROUP BY until")
+    place.execute(f"DROP TABLE {table}")
+    place.execute(f"DROP TABLE {table}_claims")
+    assert sorted(seen) == list(range(1, 3301))
+    assert max(size for [size] in sizes) < 21_000_000
+
+
+def test_large_events_that_a_claim_leaves_use_up_no_rate(embedded_place):
+    """Each group can be claimed once an hour, so a claim that counted would be missing at the end."""
+    worker = embedded_place.worker()
+
+    @worker.subscriber(**CAP)
+    async def handle(event):
+        pass
+
+    async def scenario():
+        async with embedded_place.connect() as queue:
+            await queue.limit("g/b", rate=(300, 3600))
+            await queue.publish_many(sizes_that_jump(3000, 300))
+        async with serving(worker):
+            await until(lambda: worker.counts.acked == 3300, "all messages")
+
+    run(scenario())
+    assert embedded_place.held() == []
 
 
 def test_it_is_off_in_a_test():
@@ -210,13 +287,13 @@ def test_a_second_worker_gets_its_share_of_a_few_groups(place):
         worker.subscriber()(handle)
 
     async def scenario():
-        await fill(place, 8000, 80)
+        await fill(place, 12000, 80)
         async with serving(workers[0]):
             await until(lambda: handled[0] > 500, "the first worker to be fast")
             async with serving(workers[1]):
                 await until(lambda: handled[1], "the second worker to get a message")
                 handled.clear()
-                await until(lambda: handled.total() > 2000, "both to work")
+                await until(lambda: handled.total() > 6000, "both to work")
 
     run(scenario())
     assert min(handled[0], handled[1]) > handled.total() / 4, handled

@@ -289,7 +289,7 @@ ONE_ROW = {"dead_insert", "settle_apply", "run_ack_verdict"}
 READ_AGAIN = {"claim_read", "run_read"}
 
 # These sort only the messages of a run, or the request's own rows.
-SORT_A_RUN = {"run_ack_verdict", "run_rest", "publish_waiting"}
+SORT_A_RUN = {"run_ack_verdict", "run_rest", "publish_waiting", "claim_surplus", "claim_surplus_refund"}
 # These sort only the groups that they name.
 SORT_NAMED = {"stored_claim_list", "stored_claim_prefix", "claim_list", "claim_prefix", "look_list", "look_prefix"}
 # These sort only groups that they find by id, one for each limit around the prefix.

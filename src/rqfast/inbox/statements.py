@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
+from .._core import MAX_LARGE
 from ..sql.names import quote
 from ..sql.statements import Statements
 
@@ -145,6 +146,7 @@ class InboxStatements:
         self.downward: Search = self._search(down=True)
         self.among_due: list[Search] = [self._search(down=down, few=True) for down in (False, True) if indexes.due]
         self.few_are_due: str = f"SELECT count(*)<{FEW_ROWS} FROM (SELECT 0 {self._due_rows('?1')} LIMIT {FEW_ROWS})"
+        self.cut_pick: str = self._cut_pick()
         self.note_interrupted: str = self._note_interrupted()
         self.take: str = self._claim_statement()
         rows = self._rows()
@@ -271,6 +273,17 @@ class InboxStatements:
             f"WITH w(g) AS (SELECT DISTINCT {group} {self._due_rows()} AND {self._group_condition()}1 ORDER BY "
             f"ifnull(2*({group}{up_to}?3->>0),{group} IS NULL),1{direction} LIMIT {MAX_GROUPS_PER_SCAN}) "
         ), ""
+
+    def _cut_pick(self) -> str:
+        """Return the statement that keeps the picked ids before the first surplus row that is larger than ?2 bytes."""
+        parts = self._parts
+        size = "+".join(f"ifnull(length(CAST(m.{quote(column)} AS BLOB)),0)" for column in self.columns)
+        surplus = (
+            f"SELECT j.key FROM json_each({parts['picked']}) j WHERE (SELECT {size} FROM {self._table} m WHERE "
+            f"{self._column('m', 'id')}=j.value)>?2 ORDER BY j.rowid LIMIT 1 OFFSET {MAX_LARGE}"
+        )
+        kept = f"SELECT json_group_array(value) FROM json_each({parts['picked']}) WHERE (key<({surplus})) IS NOT 0"
+        return f"{parts['pick']}({kept}) {parts['where_lane']}"
 
     def _note_interrupted(self) -> str:
         """Return the statement that notes which of the picked rows still have an expired lease.

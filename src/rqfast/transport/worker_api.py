@@ -12,6 +12,7 @@ from .. import validation
 from .._core import (
     ACK,
     DEAD,
+    MAX_LARGE,
     NACK,
     PARK,
     AdminOperation,
@@ -100,9 +101,10 @@ class WorkerApi:
 
     # -- the queue ----------------------------------------------------------------------------------------
 
-    def claim(self, claim: Claim, *, waits: bool) -> ClaimFuture:
+    def claim(self, claim: Claim, *, waits: bool, is_ahead: bool = False) -> ClaimFuture:
         """Run a claim. With `waits`, it waits for a message until `end_wait`."""
         claim.wait_until, claim.deadline = math.inf if waits else 0.0, math.inf
+        claim.is_ahead = is_ahead and claim.limit > MAX_LARGE
         return self._dispatcher.submit_claim(claim)
 
     def ack_all(self, leases: list[Lease[Any]]) -> Future[list[BaseException | None]]:

@@ -123,7 +123,8 @@ class Consumer:
         if count:
             self.is_claiming = True
             try:
-                deliveries = self._deliveries(await self.source.claim(count, waits=waits))
+                messages = await self.source.claim(count, waits=waits, is_ahead=not self._room.may_wait)
+                deliveries = self._deliveries(messages)
             except (Unavailable, OutcomeUnknown, SchemaError, StatementError) as failure:
                 self._outage.log_failure(error := failure)
             else:

@@ -20,12 +20,13 @@ class HighestFirstSource(QueueSource):
     _valid_until = 0.0
     _may_wait = False
 
-    async def claim(self, limit: int, *, waits: bool = True) -> list[Lease[Any]]:
+    async def claim(self, limit: int, *, waits: bool = True, is_ahead: bool = False) -> list[Lease[Any]]:
         self._may_wait = waits
-        if time.monotonic() < self._valid_until and (claimed := await self._claim(limit, self._found, False)):
+        is_valid = time.monotonic() < self._valid_until
+        if is_valid and (claimed := await self._claim(limit, self._found, False, is_ahead)):
             return claimed
         for priority in range(HIGHEST, self._min_priority - 1, -1):
-            if claimed := await self._claim(limit, priority, False):
+            if claimed := await self._claim(limit, priority, False, is_ahead):
                 self._found, self._valid_until = priority, time.monotonic() + SEARCH_LASTS
                 return claimed
         return await super().claim(limit) if self._may_wait else []

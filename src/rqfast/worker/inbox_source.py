@@ -45,12 +45,14 @@ class PendingClaim:
         future: gets the rows.
         claim: the future that the caller has. It must stay alive until the result comes.
         waits: whether it waits for rows. Otherwise, the result can be an empty list.
+        is_ahead: see `MessageSource.claim`.
     """
 
     limit: int
     future: Future[list[Row]]
     claim: ClaimFuture
     waits: bool
+    is_ahead: bool
 
 
 class InboxSource(MessageSource):
@@ -137,13 +139,13 @@ class InboxSource(MessageSource):
 
     # -- claims -------------------------------------------------------------------------------------------
 
-    def claim(self, limit: int, *, waits: bool = True) -> ClaimFuture:
+    def claim(self, limit: int, *, waits: bool = True, is_ahead: bool = False) -> ClaimFuture:
         """See `MessageSource.claim`. If a group is worked in order, the result has at most one of its rows."""
         future: Future[list[Row]] = asyncio.get_running_loop().create_future()
         on_unused: Any = self._unclaim_unused
         result = ClaimFuture(future, on_unused)
         future.add_done_callback(self._on_claim_done)
-        self._claims.append(PendingClaim(min(limit, MAX_ROWS), future, result, waits))
+        self._claims.append(PendingClaim(min(limit, MAX_ROWS), future, result, waits, is_ahead))
         self._wake()
         return result
 
@@ -405,6 +407,8 @@ class InboxSource(MessageSource):
         if limit:
             pick, cursor, refused = self._cursor.search(sql).pick, self._cursor.parameter(), self._refused.parameter()
             request.claim(limit, self._visibility, pick, cursor, refused, self._worker_id)
+            if all(claim.is_ahead for claim in self._taken):
+                request.leave_large_rows(limit)
         additions = [one.addition for one in settlements if one.addition is not None]
         result: tuple[list[int], list[Row]] = await self._api.on_table(
             request.settle_statements, additions, request.claim_statements, request.result_reader()

@@ -9,6 +9,7 @@ import math
 import random
 import time
 
+from .._core import AHEAD_BYTES
 from ..dispatch.holding import READ_INTERVAL, KnownLimits
 from .delivery import Delivery
 from .subscription import Subscription
@@ -19,7 +20,6 @@ HORIZON = 0.05
 MAX_ADAPTIVE_WAIT = 0.1
 # Larger requests are hardly faster.
 MAX_MESSAGES = 1000
-MAX_BYTES = 16 << 20
 # The room grows by at least this with each request, and shrinks to this part if it is too large.
 MIN_GROWTH, SHRINK = 16, 0.75
 # Until it has been too large for a backlog, it grows by this part of itself.
@@ -152,7 +152,7 @@ class AdaptiveRoom(Room):
         return max(self._base, MIN_GROWTH, 0 if self._has_met_end else int(self._room * FIRST_GROWTH))
 
     def _largest(self) -> int:
-        largest = min(HORIZON / max(self.seconds_for(1), 1e-9), MAX_MESSAGES, MAX_BYTES / self._mean_bytes)
+        largest = min(HORIZON / max(self.seconds_for(1), 1e-9), MAX_MESSAGES, AHEAD_BYTES / self._mean_bytes)
         self.needs_limits = largest >= self._base + 1
         if time.monotonic() - self._limits.read_at > MAX_LIMITS_AGE:
             return 0

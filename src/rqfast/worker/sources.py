@@ -75,7 +75,7 @@ class MessageSource(Protocol):
         """
         return  # The queue's tables were checked when the transport was opened.
 
-    def claim(self, limit: int, *, waits: bool = True) -> Awaitable[list[Any]]:
+    def claim(self, limit: int, *, waits: bool = True, is_ahead: bool = False) -> Awaitable[list[Any]]:
         """Claim up to `limit` messages or runs. Await the result at once. The messages of a run follow each other.
 
         The claim shares a request with the settlements of the same loop iteration. If the caller is cancelled, the
@@ -83,6 +83,7 @@ class MessageSource(Protocol):
 
         Args:
             waits: if there are no messages, wait for some, or until `end_wait`.
+            is_ahead: the messages are not needed yet. If they are large, take fewer.
         """
 
     def end_wait(self) -> None:
@@ -197,15 +198,15 @@ class QueueSource(MessageSource):
         self._dead_letter = dead_letter
         self._waiting: list[Claim] = []
 
-    async def claim(self, limit: int, *, waits: bool = True) -> list[Lease[Any]]:
-        return await self._claim(limit, self._min_priority, waits)
+    async def claim(self, limit: int, *, waits: bool = True, is_ahead: bool = False) -> list[Lease[Any]]:
+        return await self._claim(limit, self._min_priority, waits, is_ahead)
 
-    async def _claim(self, limit: int, min_priority: int, waits: bool) -> list[Lease[Any]]:
+    async def _claim(self, limit: int, min_priority: int, waits: bool, is_ahead: bool) -> list[Lease[Any]]:
         # Each run needs a claim of its own.
         count, size = (min(limit, MAX_RUNS), self._run) if self._run else (1, limit)
         arguments = self._worker_id, self._visibility, min_priority, size, True, bool(self._run), self._groups
         claims = [Claim(*arguments) for _ in range(count)]
-        futures = [self._api.claim(claim, waits=waits) for claim in claims]
+        futures = [self._api.claim(claim, waits=waits, is_ahead=is_ahead) for claim in claims]
         self._waiting = claims if waits else []
         if waits and count > 1:
             for future in futures:

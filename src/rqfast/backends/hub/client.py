@@ -20,7 +20,7 @@ from ...sql import Statements
 from ...sql.migrations import SCHEMA_VERSION
 from ..other_queues import other_queues
 from .connection import Answer, HubConnection
-from .frames import MAX_REQUEST, PROTOCOL, FrameReader, frame
+from .frames import FEATURES, MAX_REQUEST, PROTOCOL, FrameReader, frame
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -48,7 +48,7 @@ class HubClient:
         if self.path is None:
             return
         hello = {"protocol": PROTOCOL, "queue": self._queue, "database": database, "tables": SCHEMA_VERSION}
-        hello["wakes"] = True
+        hello |= dict.fromkeys(FEATURES, True)
         tried = asyncio.Event()
         self._connecting = asyncio.create_task(self._stay_connected(self.path, hello, tried), name="rqfast: hub")
         with contextlib.suppress(TimeoutError):
@@ -76,6 +76,7 @@ class HubClient:
             and batch.admin is None
             and batch.rows <= MAX_ROWS
             and batch.size <= MAX_REQUEST
+            and (self._connection.takes_claims_ahead or not batch.claims_ahead)
         )
 
     async def send(self, request: Request) -> Answer:

@@ -2,7 +2,7 @@
 
 A client sends
 
-    {"protocol": .., "queue": .., "database": .., "tables": ..}    once, first; "wakes" asks whether "changed" is known
+    {"protocol": .., "queue": .., "database": .., "tables": ..}    once, first; it also names `FEATURES`
     [lane, number, ..]                                             a request, see `encode_request`
     {"waits": any}                                                 its claims wait; `any`: they take each message
     {"changed": [queue, ..]}                                       it has written to these queues past the hub
@@ -10,7 +10,7 @@ A client sends
 
 and the hub answers
 
-    {"welcome": true, "wakes": ..}  the client may send requests, and with "wakes" also "changed"
+    {"welcome": true, "wakes": ..}  the client may send requests, with "wakes" also "changed", with "ahead" claims ahead
     {"refused": text}               it may not, and the hub closes the connection
     [lane, number, ..]              the reply, see `encode_reply`
     [lane, number]                  this request was not applied here and will not be: ask the database
@@ -27,6 +27,8 @@ from typing import Any
 import orjson
 
 PROTOCOL = 1
+# What not every hub of this protocol has.
+FEATURES = ("wakes", "ahead")
 HEARTBEAT = 0.25
 # Requests above this size gain nothing from a hub.
 MAX_REQUEST = 64 << 10

@@ -1,0 +1,29 @@
+-- Keeps a worker's claim ahead of its handlers small in bytes. The worker only knows the size of earlier events, and
+-- 500 large ones in one reply would exhaust its memory and that of the server.
+--
+-- These statements run between the stamping of the groups and claim_heads (claim.sql).
+--
+-- parameters: size, visibility
+
+-- fragment: surplus
+-- short: head_seq=h
+-- The groups just stamped whose head is larger than :size, as id, without the oldest MAX_LARGE of them. {x} is the
+-- LIMIT, and -1 means all.
+SELECT (
+    SELECT group_id FROM {messages}  -- A join here could scan the table.
+    WHERE seq=head_seq AND length(CAST(event AS BLOB))>:size
+        AND (lock_expiry<{t}) IS NOT 0  -- An earlier claim of this request may have used the same stamp.
+) AS id
+FROM {served} WHERE {just_stamped} AND id IS NOT NULL
+ORDER BY head_seq LIMIT {x} OFFSET {MAX_LARGE}
+
+-- name: claim_surplus_refund
+-- Like limit_refund. A queue without rates reads nothing here.
+INSERT INTO {refunding}(prefix,at,count)
+SELECT l.prefix,{t},count(*) FROM ({surplus(-EXISTS(SELECT 1 FROM {limit_claims}))}) CROSS JOIN {limits_of(id)}
+WHERE l.claims IS NOT NULL
+GROUP BY 1
+
+-- name: claim_surplus
+-- Make these groups claimable again. They go before all others, as after turn_refund.
+UPDATE OR FAIL {groups} INDEXED BY {g_key} SET ready_at=0, turn=turn-(1<<50) WHERE group_id IN ({surplus(-1)})
