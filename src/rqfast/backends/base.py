@@ -127,6 +127,10 @@ class Backend(Protocol):
     def prepare_statement(self, statement: list[Any]) -> list[Any]:
         """Convert a checked statement of the user, `[text, *parameters]`, to the form that this database takes."""
 
+    def give_way(self) -> None:
+        """Let a request advance that needs the GIL. Quick handlers would keep it until they are all done."""
+        return
+
     def unavailable(self, reason: str) -> Unavailable:
         """Return the error for a call that was not applied."""
 

@@ -48,6 +48,7 @@ class WorkerApi:
         end_wait: lets a claim return nothing instead of waiting.
         unclaim_soon: unclaims leases in the background.
         has_failed_since: returns whether a call has met an outage since a monotonic time.
+        give_way: lets a request advance that needs the GIL. Any thread may call it.
         has_own_decoder: whether the user has passed `decode=`.
         max_poll: the option of that name, in seconds.
         decode: turns the stored text of an event into the event.
@@ -72,6 +73,7 @@ class WorkerApi:
         self.end_wait: Callable[[Claim], None] = dispatcher.waiting_claims.end_wait
         self.unclaim_soon: Callable[[list[Lease[Any]]], None] = dispatcher.unclaim_soon
         self.has_failed_since: Callable[[float], bool] = dispatcher.has_failed_since
+        self.give_way: Callable[[], None] = backend.give_way
         self.has_own_decoder: bool = transport._options.decode is not None
         self.max_poll: float = transport._options.max_poll
         self.decode: Callable[[Any], Any] = transport._options.decoder

@@ -23,6 +23,9 @@ from .settlement import Settler
 from .sources import MessageSource
 from .subscription import Subscription
 
+# After this many calls, the request in flight gets a turn. That takes as long as five quick calls.
+CALLS_IN_A_ROW = 12
+
 
 def direct_calls(subscription: Subscription, source: MessageSource, hooks: HookSet) -> type[DirectCalls] | None:
     """Return the class for the calls of a subscription, or None if each of them needs its slot."""
@@ -64,6 +67,8 @@ class DirectCalls:
             return None
         attempt = self._attempt = Attempt((delivery,), True)
         self._settler.counts.claimed += 1
+        if not self._settler.counts.claimed % CALLS_IN_A_ROW:
+            delivery.source.give_way()
         delivery.start()
         return attempt
 

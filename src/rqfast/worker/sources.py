@@ -56,6 +56,9 @@ class MessageSource(Protocol):
         """Return whether a call has met an outage since this monotonic time."""
         return self._api.has_failed_since(moment)
 
+    def give_way(self) -> None:
+        self._api.give_way()
+
     def query(self, query: Query[None]) -> Awaitable[None]:
         return self._api.query(query)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Hashable, Sequence
+from time import sleep
 from typing import Any, TypeVar
 
 from ..._core import Batch, Publish, Reply, ReplySummary, Request
@@ -133,6 +134,11 @@ class SqliteBackend(Backend):
     @property
     def opening_status(self) -> str:
         return self.location
+
+    def give_way(self) -> None:
+        """The writing thread needs the GIL between two statements."""
+        if self.lanes[0].may_be_applied:
+            sleep(0)
 
     def unavailable(self, reason: str) -> Unavailable:
         return Unavailable(f"{self.location}: {reason}; nothing was applied, try again")
