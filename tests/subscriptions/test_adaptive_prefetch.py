@@ -135,7 +135,8 @@ def test_a_claim_leaves_rows_that_are_suddenly_large(place):
     place.execute(f"CREATE TABLE {table}(id INTEGER PRIMARY KEY, target TEXT, until REAL, payload TEXT)")
     place.execute(
         "WITH RECURSIVE numbers(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM numbers WHERE n<3300) "
-        f"INSERT INTO {table}(target, payload) SELECT 1000+n, json_array(n, hex(zeroblob((n>3000)*100000))) FROM numbers"
+        f"INSERT INTO {table}(target, payload) "
+        "SELECT 1000+n, json_array(n, hex(zeroblob((n>3000)*100000))) FROM numbers"
     )
     # Rows that go back never reach the handler, so the database notes each claim.
     place.execute(f"CREATE TABLE {table}_claims(until REAL, size INT)")

@@ -17,7 +17,7 @@ from .delivery import Claimed, Delivery
 from .held import HeldMessages
 from .hook_events import EventEmitter
 from .job_routes import JobRoutes, has_scheduled
-from .outages import OUTAGES, OutageLog, Pause
+from .outages import OUTAGES, OutageBackoff, OutageLog
 from .outcomes import Counts
 from .room import LINGER, make_room
 from .settlement import Settler
@@ -91,7 +91,7 @@ class Consumer:
         self._adopted: list[Delivery] = []
         self._look: asyncio.Future[None] | None = None
         self._outage = OutageLog(self.name)
-        self._pause = Pause()
+        self._backoff = OutageBackoff()
         self._refused_since: float | None = None
         self._is_paused = self._is_stopping = self._is_renewal_late = self._has_failed = False
         shared.quarantine.consumers.append(self)
@@ -242,10 +242,10 @@ class Consumer:
         elif time.monotonic() - self._refused_since > MAX_REFUSED:
             raise error
         if error is None:
-            self._pause.reset()
+            self._backoff.reset()
         elif not claimed:
             self.is_claiming = False
-            await self._pause.wait()
+            await self._backoff.wait()
             self._changed.set()
 
     def notify(self) -> None:

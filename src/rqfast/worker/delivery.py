@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 from .._core import Lease
 from ..errors import LeaseLost
 from ..messages import PublishItem
-from .outages import OUTAGES, Pause, comes_from_outage
+from .outages import OUTAGES, OutageBackoff, comes_from_outage
 
 if TYPE_CHECKING:
     from ..inbox.row import Row
@@ -154,7 +154,7 @@ class Delivery:
 
     async def call_queue(self, what: str, call: Callable[[], Awaitable[T]]) -> T:
         """Make a call for the handler, and repeat it for as long as an outage lasts. The log names it by `what`."""
-        pause = Pause()
+        backoff = OutageBackoff()
         if not self._queue_calls:
             self._waits_since = time.monotonic()
         self._queue_calls += 1
@@ -166,7 +166,7 @@ class Delivery:
                     if self.state is State.FINISHED:
                         raise
                     log.warning("could not %s of %s, retrying: %s", what, self, error, extra=self.log_fields)
-                await pause.wait()
+                await backoff.wait()
         finally:
             self._outage_seconds = self.outage_seconds
             self._waits_since = time.monotonic()

@@ -39,33 +39,30 @@ def direct_calls(subscription: Subscription, source: MessageSource, hooks: HookS
 
 
 class DirectCalls:
-    """The calls of one slot, from a message until the slot wakes."""
+    """The calls of one slot, from a message until the slot wakes.
+
+    Attributes:
+        delivery: the current message. After `run`, the slot must finish it.
+        attempt: its call, if the handler was called for it.
+    """
 
     def __init__(self, first: Delivery, held: HeldMessages, settler: Settler, runner: HandlerRunner) -> None:
         self._held = held
         self._settler = settler
         self._runner = runner
         self._slot = first.task
-        self._delivery: Delivery | None = first
-        self._attempt: Attempt | None = None
+        self.delivery: Delivery | None = first
+        self.attempt: Attempt | None = None
         self._is_cancelled = False
 
     async def run(self) -> None:
-        """Handle messages, and finish the last one in the slot."""
-        await self._call_all()
-        if self._delivery is not None:
-            self._settler.counts.claimed += self._attempt is None
-            for delivery, outcome in await self._runner.run([self._delivery], self._attempt):
-                self._settler.handled(delivery, outcome)
-                self._settler.add(delivery)
-
-    async def _call_all(self) -> None:
+        """Handle messages until the slot must wake."""
         raise NotImplementedError
 
     def _begin(self, delivery: Delivery) -> Attempt | None:
         if self._is_cancelled:
             return None
-        attempt = self._attempt = Attempt((delivery,), True)
+        attempt = self.attempt = Attempt((delivery,), True)
         self._settler.counts.claimed += 1
         if not self._settler.counts.claimed % CALLS_IN_A_ROW:
             delivery.source.give_way()
@@ -80,8 +77,8 @@ class DirectCalls:
             return None
         delivery.outcome = ACK
         delivery.end()
-        self._attempt = None
-        following = self._delivery = self._held.take_direct()
+        self.attempt = None
+        following = self.delivery = self._held.take_direct()
         if following is not None:
             following.task = self._slot
         # After the last message, the slot notifies the claim loop. That can then claim for this slot too.
@@ -92,18 +89,18 @@ class DirectCalls:
 class ThreadCalls(DirectCalls):
     """The calls of a plain handler, all in one thread."""
 
-    async def _call_all(self) -> None:
-        assert self._delivery is not None
+    async def run(self) -> None:
+        assert self.delivery is not None
         # The slot takes over the thread's message if it is cancelled.
         lock = threading.Lock()
         try:
-            await self._delivery.threads.run(partial(self._call_in_thread, self._delivery, lock))
+            await self.delivery.threads.run(partial(self._call_in_thread, self.delivery, lock))
         except asyncio.CancelledError as error:
             with lock:
                 self._is_cancelled = True
-            if self._attempt is None:
+            if self.attempt is None:
                 raise
-            self._attempt.keep_error(error)
+            self.attempt.keep_error(error)
 
     def _call_in_thread(self, delivery: Delivery | None, lock: threading.Lock) -> None:
         while delivery is not None:
@@ -123,16 +120,16 @@ class ThreadCalls(DirectCalls):
 class TaskCalls(DirectCalls):
     """The calls of an async handler. Each has its own task, which starts the next one."""
 
-    async def _call_all(self) -> None:
-        assert self._delivery is not None
+    async def run(self) -> None:
+        assert self.delivery is not None
         self._context, self._loop = copy_context(), self._slot.get_loop()
         self._ended: asyncio.Future[None] = self._loop.create_future()
-        self._start(self._delivery)
+        self._start(self.delivery)
         try:
             await self._ended
         except asyncio.CancelledError:
             self._is_cancelled = True
-            if self._attempt is None:
+            if self.attempt is None:
                 raise
             # The handler decides whether it ends. Further cancellations reach it too.
             self._task.cancel()

@@ -10,7 +10,7 @@ from typing import Any
 from .attempt import Attempt
 from .delivery import Delivery, State
 from .failures import is_failure, is_task_cancelled
-from .outcomes import ACK, Outcome, as_outcome
+from .outcomes import Outcome, as_outcome
 from .settlement import Settler
 from .sources import MessageSource
 from .subscription import Subscription
@@ -60,10 +60,7 @@ class HandlerRunner:
         if self._subscription.batch is not None:
             return outcomes + await self._run_batch(payloads)
         for result in await self._results(deliveries, payloads[delivery], called) if payloads else ():
-            is_done = result is ACK and not (delivery.lease_lost or delivery.publish or delivery.statements)
-            if is_done and delivery.state is State.SETTLING:
-                outcomes.append((delivery, ACK))
-            elif outcome := await self._to_outcome(delivery, result):
+            if outcome := await self._to_outcome(delivery, result):
                 outcomes.append((delivery, outcome))
         return outcomes
 

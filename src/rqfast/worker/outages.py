@@ -21,7 +21,7 @@ MIN_BACKOFF, MAX_BACKOFF = 0.05, 2.0
 LOG_INTERVAL = 30.0
 
 
-class Pause:
+class OutageBackoff:
     """The growing delay between the tries of one call."""
 
     def __init__(self) -> None:

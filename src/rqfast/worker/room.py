@@ -20,9 +20,9 @@ HORIZON = 0.05
 MAX_ADAPTIVE_WAIT = 0.1
 # Larger requests are hardly faster.
 MAX_MESSAGES = 1000
-# The room grows by at least this with each request, and shrinks to this part if it is too large.
+# With each request, the room grows by at least this many messages. If it is too large, it shrinks by this factor.
 MIN_GROWTH, SHRINK = 16, 0.75
-# Until it has been too large for a backlog, it grows by this part of itself.
+# Until it is too large for the first time, it grows by this fraction of its size.
 FIRST_GROWTH = 0.5
 # The pace is an average over about this many seconds of work.
 PACE_SECONDS = 0.1
@@ -34,7 +34,7 @@ LINGER = 0.002
 
 # With prefetch=, a message goes back after this part of `visibility`, because another worker may have time for it.
 MAX_WAIT_FRACTION = 1 / 3
-# Its place then stays empty for some times `visibility`. The time is random, so that not all are filled at once.
+# Its place then stays empty for a multiple of `visibility`. The time is random, so that not all are filled at once.
 MIN_EMPTY, MAX_EMPTY = 1.0, 4.0
 
 
@@ -108,7 +108,7 @@ class FixedRoom(Room):
         self.needs_limits = True
         self._visibility = visibility
         self._ahead = math.ceil(subscription.prefetch / (subscription.run or self._batch)) * self._batch
-        # Until when how many places stay empty.
+        # Each pair has a monotonic time, and the number of places that stay empty until then.
         self._empty: list[tuple[float, int]] = []
 
     def _free(self, taken: int, calls: int) -> int:

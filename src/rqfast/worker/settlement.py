@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
+from itertools import repeat
 from typing import Any
 
 from ..errors import LeaseLost, OutcomeUnknown, RqfastError, SchemaError
@@ -137,7 +138,7 @@ class Settler:
         deliveries, self._repeated, self._again = self._again + new, len(self._again), []
         acks = [one for one in deliveries if one.outcome is ACK or is_plain_ack(one.outcome)]
         if acks:
-            self._start(acks, partial(self._source.ack_all, [one.message for one in acks]), self._on_acks)
+            self._start(acks, partial(self._source.ack_all, [one.message for one in acks]), has_list=True)
         for delivery in deliveries if len(acks) < len(deliveries) else ():
             if not is_plain_ack(delivery.outcome):
                 self._start_one(delivery)
@@ -146,11 +147,9 @@ class Settler:
         return started + new
 
     def _start_one(self, delivery: Delivery) -> None:
-        self._start([delivery], partial(self._submit, delivery), self._on_one)
+        self._start([delivery], partial(self._submit, delivery), has_list=False)
 
-    def _start(
-        self, deliveries: list[Delivery], submit: Callable[[], Future[Any]], on_done: Callable[[Future[Any]], None]
-    ) -> None:
+    def _start(self, deliveries: list[Delivery], submit: Callable[[], Future[Any]], *, has_list: bool) -> None:
         try:
             future = submit()
         except Exception as error:
@@ -159,7 +158,7 @@ class Settler:
                 self._on_error(delivery, error)
         else:
             self._sent[future] = deliveries
-            future.add_done_callback(on_done)
+            future.add_done_callback(partial(self._on_answered, has_list))
 
     def _submit(self, delivery: Delivery) -> Future[Any]:
         outcome = delivery.outcome
@@ -207,28 +206,19 @@ class Settler:
 
     # -- results ------------------------------------------------------------------------------------------
 
-    def _take_answered(self, future: Future[Any]) -> list[Delivery]:
+    def _on_answered(self, has_list: bool, future: Future[Any]) -> None:
+        """Take the result of one settlement, or a list that has None or an error for each."""
         self._answered.set()
         if self._repeated:
             self._notify()  # There may be room again.
-        return self._sent.pop(future, [])
-
-    def _on_acks(self, future: Future[list[BaseException | None]]) -> None:
-        deliveries = self._take_answered(future)
-        results = [_cancelled()] * len(deliveries) if future.cancelled() else future.result()
-        for delivery, error in zip(deliveries, results, strict=False):
-            if error is None:
-                self._settled(delivery)
-            else:
-                self._on_error(delivery, error)
-
-    def _on_one(self, future: Future[Any]) -> None:
+        deliveries = self._sent.pop(future, [])
         error = _cancelled() if future.cancelled() else future.exception()
-        for delivery in self._take_answered(future):
-            if error is None:
+        failures = future.result() if has_list and error is None else repeat(error)
+        for delivery, failure in zip(deliveries, failures, strict=False):
+            if failure is None:
                 self._settled(delivery)
             else:
-                self._on_error(delivery, error)
+                self._on_error(delivery, failure)
 
     def _settled(self, delivery: Delivery) -> None:
         outcome = delivery.outcome

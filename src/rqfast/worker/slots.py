@@ -8,6 +8,7 @@ import time
 from collections import deque
 from typing import TYPE_CHECKING
 
+from .attempt import Attempt
 from .delivery import Delivery, State
 from .direct_calls import direct_calls
 from .handler import HandlerRunner
@@ -27,7 +28,6 @@ class Slots:
     """Runs a task for each slot that has work. A slot handles one message, one batch or one run at a time.
 
     Attributes:
-        count: how many slots are in use.
         stopping: set when the worker stops. A cancelled handler then ends its slot, not just its call.
     """
 
@@ -41,10 +41,14 @@ class Slots:
         self._tasks: set[asyncio.Task[None]] = set()
         self._free_since = deque([time.monotonic()] * size)
         self._busy_since = self._busy_seconds = self._next_stuck_log = 0.0
-        self.count: int = 0
         self.stopping: asyncio.Event = asyncio.Event()
         self._runner = HandlerRunner(subscription, consumer.source, self._settler, self.stopping)
         self._direct = direct_calls(subscription, consumer.source, shared.hooks)
+
+    @property
+    def count(self) -> int:
+        """How many slots are in use."""
+        return len(self._tasks)
 
     def fill(self) -> None:
         """Give held messages to the free slots."""
@@ -52,7 +56,6 @@ class Slots:
             now = time.monotonic()
             if not self.count:
                 self._busy_since = now
-            self.count += 1
             work = self._work(deliveries, now - self._free_since.popleft())
             # A task factory might start it at once.
             task = asyncio.Task(work, name=f"rqfast: {self._subscription.name}")
@@ -83,7 +86,10 @@ class Slots:
             elif first.rest:
                 await RunCalls(self._consumer, self._runner, first).run(waited)
             elif self._direct is not None and not first.needs_slot:
-                await self._direct(first, self._held, self._settler, self._runner).run()
+                calls = self._direct(first, self._held, self._settler, self._runner)
+                await calls.run()
+                if calls.delivery is not None:
+                    await self._call([calls.delivery], 0.0, calls.attempt)
                 self._consumer.notify()
             else:
                 await self._call(deliveries, waited)
@@ -91,17 +97,16 @@ class Slots:
         if task in self._tasks:
             self._release(task)
 
-    async def _call(self, deliveries: list[Delivery], waited: float) -> None:
-        self._settler.counts.claimed += len(deliveries)
+    async def _call(self, deliveries: list[Delivery], waited: float, called: Attempt | None = None) -> None:
+        self._settler.counts.claimed += 0 if called else len(deliveries)
         with self._events.claimed(deliveries, waited):
-            for delivery, outcome in await self._runner.run(deliveries):
+            for delivery, outcome in await self._runner.run(deliveries, called):
                 self._settler.handled(delivery, outcome)
                 self._settler.add(delivery)
 
     def _release(self, task: asyncio.Task[None]) -> None:
         self._tasks.remove(task)
         task.remove_done_callback(self._on_ended)
-        self.count -= 1
         self._free_since.append(now := time.monotonic())
         if not self.count:
             self._busy_seconds += now - self._busy_since

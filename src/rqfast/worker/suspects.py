@@ -1,10 +1,11 @@
 """Keeps messages apart that may have crashed a process, so that a crash harms only the one that caused it.
 
 A crash counts as an attempt of every message that the process had claimed. These messages are *suspects*. A worker
-runs one suspect at a time. For the first seconds, it also *holds* all other claims, so that the suspect is alone.
+runs one suspect at a time. For the first seconds, it also *holds* the other claim loops, so that nothing else runs.
 
-A last attempt that runs alone is a *trial*, and the database knows of it. If any other last attempt is interrupted, the
-crash may be that of another message. So the message gets one more attempt, which is always a trial.
+A last attempt that runs alone is a *trial*. The worker stores this before it calls the handler, so a crash during a
+trial makes a dead letter. If another last attempt is interrupted, a different message may have caused the crash. The
+message then gets an *extra* attempt, which is always a trial.
 """
 
 from __future__ import annotations
@@ -191,7 +192,7 @@ class Quarantine:
         if _is_extra(suspect) and time.monotonic() >= self._next_log:
             self._next_log = time.monotonic() + LOG_INTERVAL
             log.warning(
-                "%s: the last attempt of %s was interrupted while other messages ran; it gets one more, and this "
+                "%s: the last attempt of %s was interrupted, perhaps by another message; it gets one more, and this "
                 "worker starts nothing else until that has ended", consumer.name, suspect, extra=suspect.log_fields,
             )  # fmt: skip
         while self.holder is consumer and consumer.is_serving and self._are_others_busy(patience):  # noqa: ASYNC110

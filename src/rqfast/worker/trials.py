@@ -10,7 +10,7 @@ import orjson
 from ..errors import RqfastError
 from ..transport.worker_api import WorkerApi
 from .delivery import Delivery
-from .outages import OUTAGES, Pause
+from .outages import OUTAGES, OutageBackoff
 from .settlement import Settler
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
@@ -71,12 +71,12 @@ class Trials:
             names[name].trial = name
 
     async def _write(self, statements: list[list[str]]) -> None:
-        pause = Pause()
+        backoff = OutageBackoff()
         while True:
             try:
                 return await self._api.run(statements)
             except OUTAGES:
-                await pause.wait()
+                await backoff.wait()
             except RqfastError as error:
                 log.warning("could not store which message runs alone: %s", error)
                 return None
