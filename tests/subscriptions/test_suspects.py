@@ -156,6 +156,28 @@ def test_a_message_that_has_crashed_alone_is_not_tried_after_another_crash(place
     assert place.sql(f"SELECT * FROM {place.table('trials')}") == []
 
 
+def test_a_batch_leaves_no_trials_of_messages_that_have_crashed(embedded_place, tmp_path):
+    options, place = {"max_attempts": 2, "dead_letter": True}, embedded_place
+    worker, seen = place.worker(), []
+
+    @worker.subscriber(batch=4, **options)
+    async def handle(events: list):
+        seen.extend(events)
+
+    async def scenario():
+        async with place.connect() as queue:
+            await queue.publish_many((group, "poison") for group in "ab")
+            await crash(queue)
+            for _ in "ab":
+                assert await asyncio.to_thread(Child(place, tmp_path, "exits", subscription=options).ended) == 9
+            await queue.release(["a", "b"])
+            await queue.publish("c", "healthy")
+        return await worker.serve(burst=True)
+
+    assert run(scenario()).dead == 2 and seen == ["healthy"]
+    assert place.sql(f"SELECT * FROM {place.table('trials')}") == []
+
+
 def test_slow_suspects_hold_other_subscriptions_only_at_first(embedded_place, monkeypatch):
     monkeypatch.setattr(suspects, "MIN_HOLD", 0.05)
     monkeypatch.setattr(suspects, "MAX_HOLD", 0.1)

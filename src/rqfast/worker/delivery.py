@@ -117,6 +117,11 @@ class Delivery:
     def has_started(self) -> bool:
         return self._started > 0
 
+    @property
+    def runs_alone(self) -> bool:
+        """Whether it is a suspect, or has crashed in its trial."""
+        return self.is_suspect or bool(self.trial)
+
     def start(self) -> None:
         self.state = State.RUNNING
         self._started = time.monotonic()

@@ -88,7 +88,7 @@ class HeldMessages:
         taken: list[Delivery] = []
         while self._waiting and len(taken) < count and not self.is_closed:
             with self._lock:
-                if not self._waiting or (taken and (taken[0].is_suspect or self._waiting[0].is_suspect)):
+                if not self._waiting or (taken and (taken[0].runs_alone or self._waiting[0].runs_alone)):
                     break
                 delivery = self._waiting.popleft()
             if self.may_start(delivery, self._now() - delivery.held_since):

@@ -79,7 +79,7 @@ class Slots:
             for delivery in deliveries:
                 delivery.task = task
             first = deliveries[0]
-            if first.is_suspect or first.trial:
+            if first.runs_alone:
                 async with self._shared.quarantine.alone(self._consumer, first) as may_start:
                     if may_start:
                         await self._call(deliveries, waited)
