@@ -43,7 +43,7 @@ def test_which_turns_count(waiting: str, served: str, prefix: str, turns: int, i
     assert violated(history) == ({"progress"} if is_starved else set())
 
 
-@pytest.mark.parametrize("reason", ["delay", "lease", "nack", "defer", "lost ack"])
+@pytest.mark.parametrize("reason", ["delay", "lease", "nack", "defer", "unclaim", "lost ack"])
 @pytest.mark.parametrize("has_ended", [False, True])
 def test_turns_count_after_a_block_has_ended(reason: str, has_ended: bool) -> None:
     history = History()
@@ -55,7 +55,10 @@ def test_turns_count_after_a_block_has_ended(reason: str, has_ended: bool) -> No
     elif reason != "delay":
         history.settle(reason, history.claim("late"), seconds=5)
     serve(history.at(7 if has_ended else 1), 100)
-    history.at(20).work("late")
+    if reason == "unclaim":
+        history.settle("ack", history.at(20).claim("late", attempts=1))
+    else:
+        history.at(20).work("late")
     assert violated(history) == ({"progress"} if has_ended else set())
 
 

@@ -98,7 +98,7 @@ class Call:
         sent: the messages of a publish.
         held: the leases that a claim returned, or the messages of a list.
         settled: the leases that the call settles. For a claim, those of `ack=`.
-        seconds: the visibility of a claim or an extend, or the delay of a nack or a defer.
+        seconds: the visibility of a claim or an extend, or the delay of a nack, a defer or an unclaim.
         limit: how many leases a claim asked for.
         count: the result of a redrive, or how many rows a bulk producer's `publish_many` reported as stored.
         prefix: a claim asked only for the groups whose names begin with this.

@@ -88,7 +88,9 @@ def _free_at(lease: ObservedLease) -> int:
         return NEVER
     for one in lease.settlements:
         if one.result == DONE and one.kind != "extend":
-            return _after(one.call.ended or NEVER, one.call.seconds if one.kind in ("nack", "defer") else 0)
+            # A worker unclaims a suspect with a delay while a slow one runs.
+            delay = one.call.seconds if one.kind in ("nack", "defer", "unclaim") else 0
+            return _after(one.call.ended or NEVER, delay)
     return lease.latest_end + CLOCK_LAG
 
 
