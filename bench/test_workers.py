@@ -54,7 +54,7 @@ CASES = {
     "5ms": Case("handlers of 5 ms", Program(workers.consume, MESSAGES, {"seconds": 0.005}), (1.5, 1)),
     "50ms": Case("handlers of 50 ms", Program(workers.consume, 1000, {"seconds": 0.05}), (NO_WORSE, NO_WORSE)),
     "one-group": Case("one group", Program(workers.consume, 1500, groups=1), (NO_WORSE, NO_WORSE)),
-    "inbox": Case("an inbox", Program(workers.consume_rows, 10_000), (NO_WORSE, NO_WORSE)),
+    "inbox": Case("an inbox", Program(workers.consume_rows, MESSAGES), (NO_WORSE, NO_WORSE)),
     "lone": Case("a lone message", Program(workers.consume_lone, 80), (1.1, 1.1), "median of a call"),
 }
 
