@@ -160,7 +160,7 @@ def test_a_claim_leaves_rows_that_are_suddenly_large(place):
 
 
 def test_large_events_that_a_claim_leaves_use_up_no_rate(embedded_place):
-    """Each group can be claimed once an hour, so a claim that counted would be missing at the end."""
+    """The rate allows one claim for each large event, so no claim may be wasted."""
     worker = embedded_place.worker()
 
     @worker.subscriber(**CAP)

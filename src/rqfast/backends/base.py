@@ -128,7 +128,7 @@ class Backend(Protocol):
         """Convert a checked statement of the user, `[text, *parameters]`, to the form that this database takes."""
 
     def give_way(self) -> None:
-        """Let a request advance that needs the GIL. Quick handlers would keep it until they are all done."""
+        """Release the GIL for a moment if a request needs it. Quick handlers would keep it until they are all done."""
         return
 
     def unavailable(self, reason: str) -> Unavailable:

@@ -13,7 +13,7 @@ from typing import Any
 
 import orjson
 
-from .._core import AHEAD_BYTES, MAX_LARGE, ResultReader, Transaction
+from .._core import AHEAD_BYTES, ResultReader, Transaction
 from ..dispatch.publish_many import MAX_SIZE
 from ..errors import LeaseLost
 from .publish import stored_time
@@ -233,8 +233,7 @@ class InboxRequest:
 
     def leave_large_rows(self, limit: int) -> None:
         """Let the claim of `limit` rows end early if they are large. See sql/queue/ahead.sql for the reason."""
-        if limit > MAX_LARGE:
-            self.claim_statements.insert(1, _statement("inbox_cut_pick", self._sql.cut_pick, [AHEAD_BYTES // limit]))
+        self.claim_statements.insert(1, _statement("inbox_cut_pick", self._sql.cut_pick, [AHEAD_BYTES // limit]))
 
     def result_reader(self) -> ResultReader:
         """Return what reads the result, which is the last statement of the request."""

@@ -275,7 +275,7 @@ class InboxStatements:
         ), ""
 
     def _cut_pick(self) -> str:
-        """Return the statement that keeps the picked ids before the first surplus row that is larger than ?2 bytes."""
+        """Return the statement that shortens the picked ids, so that at most MAX_LARGE rows exceed ?2 bytes."""
         parts = self._parts
         size = "+".join(f"ifnull(length(CAST(m.{quote(column)} AS BLOB)),0)" for column in self.columns)
         surplus = (

@@ -12,7 +12,6 @@ from .. import validation
 from .._core import (
     ACK,
     DEAD,
-    MAX_LARGE,
     NACK,
     PARK,
     AdminOperation,
@@ -48,7 +47,7 @@ class WorkerApi:
         end_wait: lets a claim return nothing instead of waiting.
         unclaim_soon: unclaims leases in the background.
         has_failed_since: returns whether a call has met an outage since a monotonic time.
-        give_way: lets a request advance that needs the GIL. Any thread may call it.
+        give_way: releases the GIL for a moment if a request needs it. Any thread may call it.
         has_own_decoder: whether the user has passed `decode=`.
         max_poll: the option of that name, in seconds.
         decode: turns the stored text of an event into the event.
@@ -106,7 +105,7 @@ class WorkerApi:
     def claim(self, claim: Claim, *, waits: bool, is_ahead: bool = False) -> ClaimFuture:
         """Run a claim. With `waits`, it waits for a message until `end_wait`."""
         claim.wait_until, claim.deadline = math.inf if waits else 0.0, math.inf
-        claim.is_ahead = is_ahead and claim.limit > MAX_LARGE
+        claim.is_ahead = is_ahead
         return self._dispatcher.submit_claim(claim)
 
     def ack_all(self, leases: list[Lease[Any]]) -> Future[list[BaseException | None]]:

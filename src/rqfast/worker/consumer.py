@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import groupby
 
+from .._core import MAX_LARGE
 from ..dispatch.holding import KnownLimits
 from ..errors import OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
 from ..hooks import HookSet
@@ -119,12 +120,12 @@ class Consumer:
         look = self._look
         is_urgent = look or self._changed.is_set() or self._quarantine.holder is self or self._outage.is_down
         waits = self._room.may_wait and not is_urgent
+        is_ahead = not self._room.may_wait and count > MAX_LARGE
         error: RqfastError | None = None
         if count:
             self.is_claiming = True
             try:
-                messages = await self.source.claim(count, waits=waits, is_ahead=not self._room.may_wait)
-                deliveries = self._deliveries(messages)
+                deliveries = self._deliveries(await self.source.claim(count, waits=waits, is_ahead=is_ahead))
             except (Unavailable, OutcomeUnknown, SchemaError, StatementError) as failure:
                 self._outage.log_failure(error := failure)
             else:

@@ -23,7 +23,7 @@ from .settlement import Settler
 from .sources import MessageSource
 from .subscription import Subscription
 
-# After this many calls, the request in flight gets a turn. That takes as long as five quick calls.
+# Handlers release the GIL for the request in flight only after this many calls, because that takes some time too.
 CALLS_IN_A_ROW = 12
 
 

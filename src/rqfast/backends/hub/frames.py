@@ -10,7 +10,7 @@ A client sends
 
 and the hub answers
 
-    {"welcome": true, "wakes": ..}  the client may send requests, with "wakes" also "changed", with "ahead" claims ahead
+    {"welcome": true, "wakes": ..}  the client may send requests; "wakes" allows "changed", and "ahead" allows `is_ahead`
     {"refused": text}               it may not, and the hub closes the connection
     [lane, number, ..]              the reply, see `encode_reply`
     [lane, number]                  this request was not applied here and will not be: ask the database
@@ -27,7 +27,7 @@ from typing import Any
 import orjson
 
 PROTOCOL = 1
-# What not every hub of this protocol has.
+# Older hubs of this protocol may lack these, so a client asks for them.
 FEATURES = ("wakes", "ahead")
 HEARTBEAT = 0.25
 # Requests above this size gain nothing from a hub.

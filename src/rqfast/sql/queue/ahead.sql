@@ -1,5 +1,5 @@
--- Keeps a worker's claim ahead of its handlers small in bytes. The worker only knows the size of earlier events, and
--- 500 large ones in one reply would exhaust its memory and that of the server.
+-- Limits the bytes that a worker gets when it claims ahead. The worker only knows the size of earlier events, and 500
+-- large ones in one reply would exhaust its memory and that of the server.
 --
 -- These statements run between the stamping of the groups and claim_heads (claim.sql).
 --
@@ -26,4 +26,4 @@ GROUP BY 1
 
 -- name: claim_surplus
 -- Make these groups claimable again. They go before all others, as after turn_refund.
-UPDATE OR FAIL {groups} INDEXED BY {g_key} SET ready_at=0, turn=turn-(1<<50) WHERE group_id IN ({surplus(-1)})
+UPDATE OR FAIL {groups} INDEXED BY {g_key} SET ready_at=0, {go_first} WHERE group_id IN ({surplus(-1)})

@@ -124,10 +124,14 @@ WHERE {messages}.seq=settlement.message_seq
 -- The turn of the claim if row j returns its message unseen, with or without a delay. Else 0 or NULL.
 iif(j.value->>{settle.op}={UNCLAIM},j.value->>{settle.argument},j.value->{settle.argument}->>{retry.turn})
 
+-- fragment: go_first
+-- Put a group before all others.
+turn=turn-(1<<50)
+
 -- name: turn_refund
 -- parameters: rows, lane
 -- After limit_refund. An unused claim costs a group no turn. It was first in line, so it goes before all others again.
-UPDATE OR FAIL {groups} INDEXED BY {g_key} SET turn=turn-(1<<50)
+UPDATE OR FAIL {groups} INDEXED BY {g_key} SET {go_first}
 WHERE +turn>0 AND group_id IN (
     SELECT j.value->>{settle.group} FROM json_each(:rows) j WHERE {unused_turn}>0 AND j.key NOT IN {lost_others}
 )
