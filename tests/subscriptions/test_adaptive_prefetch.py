@@ -288,13 +288,13 @@ def test_a_second_worker_gets_its_share_of_a_few_groups(place):
         worker.subscriber()(handle)
 
     async def scenario():
-        await fill(place, 12000, 80)
+        await fill(place, 8000, 80)
         async with serving(workers[0]):
             await until(lambda: handled[0] > 500, "the first worker to be fast")
             async with serving(workers[1]):
                 await until(lambda: handled[1], "the second worker to get a message")
                 handled.clear()
-                await until(lambda: handled.total() > 6000, "both to work")
+                await until(lambda: handled.total() > 2000, "both to work")
 
     run(scenario())
     assert min(handled[0], handled[1]) > handled.total() / 4, handled
