@@ -169,7 +169,9 @@ class AdaptiveRoom(Room):
         has_all = len(claimed) < wanted or not {one.message.group_id for one in settled}.isdisjoint(groups)
         self._has_backlog = len(claimed) >= min(wanted, self._base) and not self._has_one_group
         if has_all and settled:
-            self._room = max(self._base, int(min(self._room, self._taken + len(claimed)) * SHRINK))
+            # In a small room, the next growth would undo the factor alone, and other workers would get too little.
+            shrunk = int(min(self._room, self._taken + len(claimed)) * SHRINK) - MIN_GROWTH // 2
+            self._room = max(self._base, shrunk)
             self._has_met_end = self._room > self._base
         if claimed:
             self._groups = groups

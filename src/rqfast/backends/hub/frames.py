@@ -10,7 +10,7 @@ A client sends
 
 and the hub answers
 
-    {"welcome": true, "wakes": ..}  the client may send requests; "wakes" allows "changed", and "ahead" allows `is_ahead`
+    {"welcome": true, "wakes": ..}  the client may send requests; "wakes" allows "changed", "ahead" allows `is_ahead`
     {"refused": text}               it may not, and the hub closes the connection
     [lane, number, ..]              the reply, see `encode_reply`
     [lane, number]                  this request was not applied here and will not be: ask the database
