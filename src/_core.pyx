@@ -19,6 +19,7 @@ from libc.stdint cimport uint64_t
 cdef extern from "Python.h":
     PyObject* PyDict_GetItemWithError(object mapping, object key) except? NULL
     long PyLong_AsLongAndOverflow(object value, int* overflow) except? -1
+    long long PyLong_AsLongLongAndOverflow(object value, int* overflow) except? -1
 
 import re
 from bisect import bisect_left

@@ -207,6 +207,18 @@ cdef class Batch:
         return any([one.is_ahead for one in self.claim_sets])
 
     @property
+    def claims_many_runs(self):
+        """True if any claim has `runs`."""
+        cdef ClaimSet one
+        return any([one.runs for one in self.claim_sets])
+
+    @property
+    def settles_runs(self):
+        """True if any settlement belongs to a run."""
+        cdef Settlement call
+        return any([call.lease._run_id for call in self.acks + self.others])
+
+    @property
     def stream_calls(self):
         """How many of its operations belong to streams."""
         cdef Operation call
@@ -327,6 +339,8 @@ cdef class Batch:
         claim_set.min_priority = call.min_priority
         claim_set.worker = call.worker
         claim_set.run = call.run
+        claim_set.runs = call.runs
+        claim_set.depth = call.depth
         claim_set.is_ahead = call.is_ahead
         claim_set.group_filter = call.group_filter
         claim_set.claims = []
@@ -412,6 +426,8 @@ cdef class Batch:
             for call in self.acks:
                 request.acks_runs = request.acks_runs or call.lease._run_id != 0
                 groups[call.lease.group_id] = 0
+            if request.acks_runs:
+                self._sort_run_acks(request)
         if self.others:
             request.other_count = len(self.others)
             request.low, request.high = _min_seq(self.others), _max_seq(self.others)
@@ -420,6 +436,7 @@ cdef class Batch:
                 rows.append((call.lease.seq, call._token(), call.lease.group_id, call.op, call._argument()))
                 if call.lease._run_id:
                     request.settles_runs = True
+                    request.touched_runs.append(call.lease.token)
                     rows[-1] += (call.lease._run_id,)
                 groups[call.lease.group_id] = 0
                 request.buries = request.buries or call.op == OP_DEAD
@@ -427,6 +444,27 @@ cdef class Batch:
                 request.defers = request.defers or call.op == OP_DEFER
             request.others = _json(rows)
         request.settled_groups = groups
+        return 0
+
+    cdef int _sort_run_acks(self, Request request) except -1:
+        # Find the runs that are acknowledged from their head on, in order. The database need not check their order.
+        cdef Settlement call
+        cdef Lease lease
+        cdef dict runs = {}
+        cdef list leases = None
+        token = None
+        for call in self.acks:
+            if call.lease._run_id:
+                if call.lease.token is not token:
+                    token = call.lease.token
+                    leases = runs.setdefault(token, [])
+                leases.append(call.lease)
+        for token, leases in runs.items():
+            is_ordered = _begins_run(leases)
+            if is_ordered:
+                request.ordered_runs[token] = [lease.seq for lease in leases]
+            is_whole = is_ordered and len(leases) == (<Lease>leases[0])._term.length
+            (request.whole_runs if is_whole else request.touched_runs).append(token)
         return 0
 
     cdef list _ack_rows(self):
@@ -594,13 +632,15 @@ cdef class Batch:
         cdef Py_ssize_t at = 0, count = len(rows), share
         cdef Lease lease
         cdef list leases
+        cdef Py_ssize_t groups = count
         # RETURNING has no defined order.
         if claim_set.run:
-            leases = _run_from_rows(sorted(rows, key=_claim_order_key), claim_set.token, decode, clock)
+            leases = _runs_from_rows(sorted(rows, key=_claim_order_key), claim_set.token, claim_set.runs, decode, clock)
+            groups = sum([lease._place == 0 for lease in leases])
         else:
             leases = [_lease_from_row(row, claim_set.token, decode, clock) for row in sorted(rows, key=_seq_of)]
         # A short run or a claim of chosen groups says nothing about other groups.
-        if count < (1 if claim_set.run else claim_set.limit) and claim_set.group_filter is None:
+        if groups < claim_set._groups() and claim_set.group_filter is None:
             outcome.exhausted_priorities.append(claim_set.min_priority)
         for call in claim_set.claims:
             if call.ack_lost:
@@ -633,6 +673,17 @@ cdef tuple _full_row(Publish call):
     return row + (call.if_waiting, call.expires or None) if call.if_waiting or call.expires else row
 
 
+cdef bint _begins_run(list leases) except -1:
+    # A lease that was made by hand or unpickled does not know its place.
+    cdef Lease lease
+    cdef Py_ssize_t place = 0
+    for lease in leases:
+        if lease._term is None or lease._place != place:
+            return False
+        place += 1
+    return True
+
+
 cdef bint _is_unused(object row) except -1:
     # Whether a settlement returns a message that nobody has seen.
     argument = row[SETTLE_ARGUMENT]
@@ -662,4 +713,4 @@ def _seq_of(row):
 
 
 def _claim_order_key(row):
-    return row[RANK], row[DUE], row[SEQ]
+    return row[GROUP_ID], row[RANK], row[DUE], row[SEQ]

@@ -334,7 +334,8 @@ cdef class Batcher:
         self.batch_number += 1
         # If enough operations wait, lane 0 leaves half of them to another lane.
         halves = (lane == 0 and self.lanes > 1 and not self.blocked
-                  and self._count_settling() >= 2 * self.split_threshold and not self._has_helper())
+                  and self._count_settling() >= 2 * self.split_threshold and not self._has_helper()
+                  and not self._starts_with_run())
         self.limit = min(self.max_rows, ((<OperationQueue>self.queues[0]).size() + 1) // 2) if halves else self.max_rows
         # Exclusive transactions alternate with claims, which cannot share their request.
         if not (lane == 0 and self.last_exclusive and self.claims.size()):
@@ -359,6 +360,12 @@ cdef class Batcher:
     cdef Py_ssize_t _count_settling(self):
         # Count waiting settlements and claims.
         return (<OperationQueue>self.queues[0]).size() + self.claims.size()
+
+    cdef bint _starts_with_run(self):
+        # True if the next operation of lane 0 settles a run. All operations of a group use one lane.
+        cdef OperationQueue queue = self.queues[0]
+        call = queue.items[queue.head] if queue.size() else None
+        return type(call) is Settlement and (<Settlement>call).lease._run_id != 0
 
     cdef bint _has_helper(self):
         # True if another lane has settlements or claims in flight.
@@ -454,6 +461,17 @@ cdef class Batcher:
     cdef bint _is_full(self, Batch batch, Py_ssize_t size):
         return batch.rows >= self.limit or (batch.rows > 0 and batch.size + size > self.max_size)
 
+    cdef bint _would_split_run(self, Batch batch, list items, Py_ssize_t at) except -1:
+        # True if the settlements of a whole run begin at this position, and only the next batch has room for all of them.
+        # A run that is acknowledged in two requests costs several times as much.
+        cdef Settlement first = items[at]
+        cdef SharedExpiry term = first.lease._term
+        if not batch.rows or term is None or first.lease._place or at + term.length > len(items):
+            return False
+        last = items[at + term.length - 1]
+        return type(last) is Settlement and (<Settlement>last).lease._term is term and (
+            batch.rows + term.length > self.limit or batch.size + term.length * first._size() > self.max_size)
+
     cdef bint _has_no_room(self, Batch batch, Transaction transaction):
         return batch.rows + len(transaction) > self.max_rows or batch.size + transaction.size > self.max_size
 
@@ -480,7 +498,7 @@ cdef class Batcher:
                     break
                 continue
             size = (<Publish>call).size if call.kind == IS_PUBLISH else (<Settlement>call)._size()
-            if self._is_full(batch, size):
+            if self._is_full(batch, size) or (call.kind == IS_SETTLE and self._would_split_run(batch, items, at)):
                 break
             group_lane = call.group_lane
             at += 1

@@ -83,6 +83,7 @@ def decode_request(list fields not None):
     request.settled_groups = None if settled is None else {row[0]: 0 for row in settled}
     request.low, request.high = low, high
     request.acks_runs, request.settles_runs, request.buries, request.defers = flags
+    request.touched_runs = [row[1] for row in (acks or []) + (others or []) if _run_id_of(row[1])]
     request.refunds = any([_is_unused(row) for row in others or ()])
     request.publish_count = len(publishes or ())
     request.priorities = dict(groups or ())

@@ -33,7 +33,7 @@ cdef class SharedExpiry:
     """The expiry time of a run. Its leases share it because they are extended together."""
 
     cdef double ends_at
-    cdef long long first_seq
+    cdef Py_ssize_t length
 
 
 # An event may contain another lease. The trashcan frees a long chain of them without deep recursion.
@@ -70,8 +70,9 @@ cdef class Lease:
     cdef object _decode
     cdef object _clock
     cdef str _worker
-    # For a run: the turn at the end of its token, and its expiry.
+    # For a run: the turn at the end of its token, its place in the run, and its expiry.
     cdef long long _run_id
+    cdef Py_ssize_t _place
     cdef SharedExpiry _term
 
     def __cinit__(self):
@@ -170,6 +171,7 @@ cdef class Lease:
         copy._decode = self._decode
         copy._clock = self._clock
         copy._term = self._term
+        copy._place = self._place
         return copy
 
     def __deepcopy__(self, memo):
@@ -264,20 +266,23 @@ cdef Lease _lease_from_row(list row, str token, object decode, object clock, bin
     return lease
 
 
-cdef list _run_from_rows(list rows, str token, object decode, object clock):
-    # One group, so one turn.
-    cdef SharedExpiry term = SharedExpiry.__new__(SharedExpiry)
-    cdef Lease lease
-    cdef list leases
-    if rows:
-        token = f"{token}{(<list>rows[0])[TURN]}"
-    leases = [_lease_from_row(row, token, decode, clock, True) for row in rows]
-    for lease in leases:
+cdef list _runs_from_rows(list rows, str claim_token, bint is_workers, object decode, object clock):
+    # The rows are in order. run_start in sql/queue/followers.sql makes the same tokens.
+    cdef Lease lease = None
+    cdef SharedExpiry term
+    cdef list leases = [], row
+    cdef str token
+    for row in rows:
+        if lease is None or row[GROUP_ID] != lease.group_id:
+            term = SharedExpiry.__new__(SharedExpiry)
+            term.ends_at = row[LOCK_EXPIRY]
+            token = f"{claim_token}{row[SEQ]}+{row[TURN]}" if is_workers else f"{claim_token}{row[TURN]}"
+        lease = _lease_from_row(row, token, decode, clock, True)
         lease._run_id = lease.fence
+        lease._place = term.length
         lease._term = term
-    if leases:
-        term.ends_at = lease._expires_at
-        term.first_seq = (<Lease>leases[0]).seq
+        term.length += 1
+        leases.append(lease)
     return leases
 
 

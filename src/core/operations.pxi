@@ -428,6 +428,8 @@ cdef class Claim(Operation):
     call until `call_deadline`. `has_polled` is True after a poll has found no message for it. `applied` is True if an earlier
     request has taken effect: it committed the `ack=`, or claimed leases that ended on the way.
 
+    A worker sets `runs` to take the runs of that many groups. They share `limit`, and each has at most `depth` messages.
+
     With `is_ahead`, it may leave large events in the queue. See sql/queue/ahead.sql.
     """
 
@@ -437,6 +439,8 @@ cdef class Claim(Operation):
     cdef readonly Py_ssize_t limit
     cdef readonly bint wants_list
     cdef readonly bint run
+    cdef readonly Py_ssize_t runs
+    cdef readonly Py_ssize_t depth
     cdef public tuple group_filter
     cdef public double wait_until
     cdef public double call_deadline
@@ -452,13 +456,15 @@ cdef class Claim(Operation):
         self.kind = IS_CLAIM
 
     def __init__(self, str worker not None, double visibility, int min_priority, Py_ssize_t limit, bint wants_list,
-                 bint run=False, tuple group_filter=None):
+                 bint run=False, tuple group_filter=None, Py_ssize_t runs=0, Py_ssize_t depth=0):
         self.worker = worker
         self.visibility = visibility
         self.min_priority = min_priority
         self.limit = limit
         self.wants_list = wants_list
         self.run = run
+        self.runs = min(runs, limit)
+        self.depth = depth or limit
         self.group_filter = group_filter
 
     def wait_for(self, future, keepalive):
@@ -529,7 +535,7 @@ def unclaim(Lease lease not None, double delay=0.0):
     nothing. With a `delay`, the group waits for that many seconds, and the message no longer expires.
     """
     cdef Settlement call
-    turn = lease.fence if lease._term is None or lease._term.first_seq == lease.seq else 0
+    turn = lease.fence if lease._place == 0 else 0
     if delay:
         call = Settlement(lease, OP_PARK, delay, None, True)
         call.unused_turn = turn

@@ -13,7 +13,8 @@ cpdef enum _Statement:
     LIMIT_REFUND, TURN_REFUND, CLAIM_SURPLUS_REFUND, CLAIM_SURPLUS
     CLAIM_ANY, CLAIM_1, CLAIM_2, CLAIM_3, CLAIM_4, CLAIM_HEADS, CLAIM_READ, TIDY, TIDY_HIGH
     OUTCOME, OUTCOME_HIGH, OUTCOME_AGAIN
-    RUN_CLAIM, RUN_READ, RUN_ACKS, RUN_ACK_VERDICT, RUN_SETTLE_VERDICT, RUN_REST, RUN_EXTEND
+    FOLLOWERS_END, RUN_START, RUN_PICK, RUN_CLAIM, RUN_CLAIM_LEASES, RUN_READ
+    RUN_LEASES, RUN_ORDERED_VERDICT, RUN_ORDERED_DELETE, RUN_ACKS, RUN_ACK_VERDICT, RUN_SETTLE_VERDICT, RUN_REST, RUN_EXTEND
     CLAIM_LIST, CLAIM_PREFIX, WAKE_INDEXED, CLAIM_INDEXED, CLAIM_INDEXED_HIGH
     RETURNED_EXPIRE, RETURNED_DELETE
     LANES_STEP, LANES_CLAIM_HEADS, LANES_LOST
@@ -166,15 +167,15 @@ cdef class Program:
         return 0
 
     cdef int _settle(self) except -1:
-        cdef list acks = [], others = [], low = [], high = [], needed_acks = [], needed_others = []
+        cdef list acks = [], others = [], low = [], high = [], needed_acks = [], needed_others = [], runs = []
         cdef dict groups = {}
-        cdef bint acks_runs = False, settles_runs = False, buries = False, refunds = False
+        cdef bint settles_runs = False, buries = False, refunds = False
         cdef Py_ssize_t acks_before = 0, others_before = 0
         cdef Request request
         for request in self.requests:
+            runs += request.touched_runs if len(self.requests) == 1 else request.touched_runs + request.whole_runs
             if request.ack_count:
                 acks += request.ack_rows
-                acks_runs = acks_runs or request.acks_runs
                 needed_acks += [place + acks_before for place in request.needed_acks]
                 acks_before += request.ack_count
             if request.other_count:
@@ -191,14 +192,12 @@ cdef class Program:
         if not (acks or others or needed_acks or needed_others):
             return 0
         names = _json(groups)
-        if acks:
-            seqs = _json([row[0] for row in acks])
-            self._add(ACK_VERDICT, [seqs, self.lane, _by_token(acks)])
-            if acks_runs:
-                rows = _json(acks)
-                self._add(RUN_ACKS, [rows, self.lane])
-                self._add(RUN_ACK_VERDICT, [rows, self.lane])
-            self._add(ACK_DELETE, [seqs, self.lane, names])
+        if runs:
+            self._add(RUN_LEASES, [_json(list(dict.fromkeys(runs)))])
+        if len(self.requests) == 1 and request.ordered_runs:
+            self._ack_with_ordered(request, names)
+        elif acks:
+            self._ack(acks, names)
         if others:
             rows = _join(others)
             self._add(SETTLE_VERDICT, [rows, self.lane])
@@ -223,6 +222,27 @@ cdef class Program:
             self._add(GROUPS_READY, [names])
             self._add(GROUPS_DRAIN, [])
         return 0
+
+    cdef int _ack(self, list acks, str groups) except -1:
+        # None keeps the position of an ack that other statements apply.
+        cdef Request request
+        seqs = _json([None if row is None else row[0] for row in acks])
+        self._add(ACK_VERDICT, [seqs, self.lane, _by_token(acks)])
+        if any([request.acks_runs for request in self.requests]):
+            rows = _json(acks)
+            self._add(RUN_ACKS, [rows, self.lane])
+            self._add(RUN_ACK_VERDICT, [rows, self.lane])
+        return self._add(ACK_DELETE, [seqs, self.lane, groups])
+
+    cdef int _ack_with_ordered(self, Request request, str groups) except -1:
+        cdef dict runs = request.ordered_runs
+        cdef list others = [None if row[1] in runs else row for row in request.ack_rows]
+        if any(others):
+            self._ack(others, groups)
+        seqs = _json([row[0] if row[1] in runs else None for row in request.ack_rows])
+        self._add(RUN_ORDERED_VERDICT, [seqs, self.lane, _json(runs)])
+        self._add(RUN_ORDERED_DELETE, [seqs, self.lane])
+        return self._add(RUN_LEASES, [_json(request.whole_runs)]) if request.whole_runs else 0
 
     cdef int _publish(self) except -1:
         cdef list messages = [], ids = [], new_ids = []
@@ -297,12 +317,15 @@ cdef class Program:
             self._add_indexed(WAKE_INDEXED, [wanted + EXTRA_GROUPS_TO_WAKE, None, bounds])
         if self.serves_lines:
             self._serve_lines(choices, wanted)
+        if any([first.run for first, _ in choices]):
+            self._add(FOLLOWERS_END, [])
         for sets, (first, limit) in zip(shared.values(), choices):
             self._choose_groups(first, limit)
-            self.claim_slots.append((len(self.sql), sets))
             if first.run:
-                self._add(RUN_CLAIM, [first.token, first.visibility, first.limit])
-            elif len(sets) == 1:
+                self._claim_runs(first)
+                continue
+            self.claim_slots.append((len(self.sql), sets))
+            if len(sets) == 1:
                 self._add(CLAIM_HEADS, [first.token, first.visibility])
             else:
                 self._add(LANES_CLAIM_HEADS, [_json(_in_turn(sets)), first.visibility])
@@ -310,6 +333,15 @@ cdef class Program:
             self._add(LINE_CLOSE, [])
             self._add(ASK_END, [])
         return 0
+
+    cdef int _claim_runs(self, ClaimSet claim) except -1:
+        # See sql/queue/followers.sql.
+        is_workers, size = (1, AHEAD_BYTES) if claim.runs else (0, RUN_BYTES)
+        self._add(RUN_START, [claim.token, claim.visibility, is_workers])
+        self._add(RUN_PICK, [claim.token, claim.depth or claim.limit, is_workers, claim.limit, size])
+        self.claim_slots.append((len(self.sql), [claim]))
+        self._add(RUN_CLAIM, [claim.token])
+        return self._add(RUN_CLAIM_LEASES, [claim.token, int(claim.depth == 0)])
 
     cdef int _choose_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
         self._stamp_groups(claims, count)
@@ -459,14 +491,12 @@ cdef class Program:
         cdef ClaimSet one
         for slot, sets in self.claim_slots:
             one = sets[0]
+            if one.run:
+                found[one.token] = _unpacked_runs(slots[slot], time + one.visibility)
+                continue
             rows = _unpacked_leases(slots[slot], time + one.visibility)
             for row in rows:
-                if one.run:
-                    _check_run_row(row)
-                elif len(sets) == 1:
-                    _check_lease_row(row)
-                else:
-                    _check_lease_row(row[:-1])
+                _check_lease_row(row if len(sets) == 1 else row[:-1])
             if len(sets) == 1:
                 found[one.token] = rows
                 continue
@@ -518,7 +548,7 @@ cdef str _by_token(list acks):
     # {token:{seq:group,..},..}
     cdef dict tokens = {}, groups = None
     token = None
-    for row in acks:
+    for row in filter(None, acks):
         if row[1] is not token:
             token = row[1]
             groups = tokens.setdefault(token, {})
@@ -537,7 +567,7 @@ cdef str _shift_acks(str messages, Py_ssize_t before):
 
 cdef Py_ssize_t _groups_wanted(list sets) except -1:
     cdef ClaimSet one
-    return sum([1 if one.run else one.limit for one in sets])
+    return sum([one._groups() for one in sets])
 
 
 cdef list _in_turn(list sets):

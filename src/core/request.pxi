@@ -3,12 +3,15 @@
 
 @cython.final
 cdef class ClaimSet:
-    """Claims with the same visibility, min_priority, groups and `is_ahead`, which share a token. Or a single run."""
+    """Claims with the same visibility, min_priority, groups and `is_ahead`, which share a token. Or one claim of runs."""
 
     cdef double visibility
     cdef int min_priority
     cdef Py_ssize_t limit
     cdef bint run
+    # See `Claim`. In a hub, `depth` is 0.
+    cdef Py_ssize_t runs
+    cdef Py_ssize_t depth
     cdef bint is_ahead
     cdef tuple group_filter
     cdef list claims
@@ -17,6 +20,9 @@ cdef class ClaimSet:
 
     cdef object _kind(self):
         return None if self.group_filter is None else self.group_filter[0]
+
+    cdef Py_ssize_t _groups(self):
+        return (self.runs or 1) if self.run else self.limit
 
     cdef tuple _key(self):
         # Sets with equal keys can share a statement.
@@ -36,6 +42,11 @@ cdef class Request:
     cdef list ack_rows
     cdef Py_ssize_t ack_count
     cdef bint acks_runs
+    # The seqs of each token whose acks are the first ones of its run, in order. A hub gets none.
+    cdef dict ordered_runs
+    # The tokens of the runs that it acknowledges whole, and of all others that it settles.
+    cdef list whole_runs
+    cdef list touched_runs
     cdef str others
     cdef Py_ssize_t other_count
     cdef object low
@@ -78,6 +89,9 @@ cdef class Request:
     def __init__(self, str lane not None, long long number):
         self.lane = lane
         self.number = number
+        self.ordered_runs = {}
+        self.whole_runs = []
+        self.touched_runs = []
         self.claims = []
         self.after_claims = []
         self.needed_acks = []

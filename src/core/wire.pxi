@@ -31,15 +31,22 @@ cdef enum:
 # A claim ahead of a worker's handlers takes at most AHEAD_BYTES of events, and MAX_LARGE events that exceed their share.
 AHEAD_BYTES, MAX_LARGE = 16 << 20, 16
 
+# The events of a `claim_run` end after this many bytes, because SQLite limits the length of a text. Those of a worker's runs
+# end after AHEAD_BYTES.
+RUN_BYTES = 256 << 20
+
 # What a parked message has instead of a token.
 cdef str PARKED = "__parked__"
+
+# What stands between the fields and the event of each follower of a run. JSON text has no control characters.
+cdef str SEPARATOR = "\x1e\x1d"
 
 # In SQL, {PARK} is 2.
 CONSTANTS = {
     "NACK": OP_NACK, "PARK": OP_PARK, "DEFER": OP_DEFER, "EXTEND": OP_EXTEND, "DEAD": OP_DEAD, "UNCLAIM": OP_UNCLAIM,
     "ALWAYS_PUBLISH": ALWAYS_PUBLISH, "SKIP": SKIP, "REPLACE": REPLACE,
     "TIMER_DUE": TIMER_DUE, "GROUPS_WAIT": GROUPS_WAIT, "TRY_NEXT": TRY_NEXT,
-    "PARKED": f"'{PARKED}'", "MAX_LARGE": MAX_LARGE,
+    "PARKED": f"'{PARKED}'", "MAX_LARGE": MAX_LARGE, "SEPARATOR": f"char{tuple(map(ord, SEPARATOR))}",
 }
 
 # The JSON lists that the core sends, each with the function that writes it. In SQL, {publish.key} is 7.
@@ -81,7 +88,7 @@ cdef enum:
     SEQ, GROUP_ID, EVENT, RANK, HEADERS, PUBLISHED_AT, KEY
     # A claim also returns these (the fragment `claimed`). Hubs of earlier releases omit the last one.
     ATTEMPTS, LOCK_EXPIRY, PRIORITY, TURN, MESSAGE_EXPIRY, CLAIMED_FIELDS
-    # The rows of a run have the due time before it.
+    # The rows of a run have the due time before it, or their place in the run. Both give the order within a rank.
     DUE = MESSAGE_EXPIRY
 
 # The result of the statement `outcome`, with its JSON list unpacked. Only requests on user tables have an answer.

@@ -23,6 +23,7 @@ UNCLAIM: Final[int]
 MAX_CLAIM_SETS: Final[int]
 MAX_RUNS: Final[int]
 AHEAD_BYTES: Final[int]
+RUN_BYTES: Final[int]
 MAX_LARGE: Final[int]
 STATEMENTS: Final[tuple[str, ...]]
 FIELDS: Final[tuple[str, ...]]
@@ -398,6 +399,8 @@ class Claim(Operation):
     limit: int
     wants_list: bool
     run: bool
+    runs: int
+    depth: int
     group_filter: tuple[str, str] | None
     wait_until: float
     call_deadline: float
@@ -414,6 +417,8 @@ class Claim(Operation):
         wants_list: bool,
         run: bool = False,
         group_filter: tuple[str, str] | None = None,
+        runs: int = 0,
+        depth: int = 0,
     ) -> None: ...
     def wait_for(self, future: Any, keepalive: Any) -> None: ...
     def detach_ack(self) -> None: ...
@@ -525,6 +530,8 @@ class Batch:
     acks_count: int
     has_run_acks: bool
     claims_ahead: bool
+    claims_many_runs: bool
+    settles_runs: bool
     is_waited_for: bool
     has_callers: bool
     is_splittable: bool

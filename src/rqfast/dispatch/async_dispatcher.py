@@ -551,15 +551,15 @@ class Dispatcher:
         """Extend leases that aged while a request was retried, then give them to the caller."""
         try:
             # One lease of a run extends them all.
-            parts = leases[:1] if claim.run else leases
+            parts = one_per_run(leases)
             kept = await self._run_settlements(
                 [Settlement(lease, EXTEND, claim.visibility) for lease in parts], self.set_call_deadline(claim)
             )
-            kept = kept * len(leases) if claim.run else kept
         except BaseException:
             claim.reject(Closed("this transport was closed while a claim was in flight"))
             raise
-        good = [lease for lease, ok in zip(leases, kept, strict=True) if ok]
+        lost = {lease.group_id for lease, ok in zip(parts, kept, strict=True) if not ok}
+        good = [lease for lease in leases if lease.group_id not in lost]
         if claim.is_abandoned:
             for lease in one_per_run(good):
                 self.start(unclaim(lease))

@@ -382,6 +382,57 @@ CREATE TABLE {trials}(attempt TEXT PRIMARY KEY, at REAL NOT NULL) WITHOUT ROWID
 -- since: 4.3
 CREATE INDEX {t_at} ON {trials}(at)
 
+-- name: followers
+-- since: 4.4
+-- The messages behind the head of each run, until they get leases of their own (queue/followers.sql).
+CREATE TABLE {followers}(
+    head INTEGER PRIMARY KEY,
+    group_id TEXT NOT NULL,
+    token TEXT NOT NULL,
+    until REAL NOT NULL,  -- when the lease of the head ends
+    needs_leases INT,  -- only its claim uses this
+    seqs TEXT  -- a JSON list
+)
+
+-- name: f_group
+-- since: 4.4
+CREATE UNIQUE INDEX {f_group} ON {followers}(group_id)
+
+-- name: f_token
+-- since: 4.4
+CREATE UNIQUE INDEX {f_token} ON {followers}(token)
+
+-- name: followers_lease
+-- since: 4.4
+-- Deleting the row of a run gives each follower its attempt, and its lease if the head still has one. The INSERT
+-- always conflicts, as in claim_heads.
+CREATE TRIGGER {followers_lease} AFTER DELETE ON {followers} BEGIN
+    INSERT INTO {messages}(seq,group_id,event,locked_by)
+    SELECT value,'','',iif({head_holds(OLD)},OLD.token,NULL) FROM json_each(OLD.seqs)
+    WHERE (SELECT 1 FROM {messages} WHERE seq=value)  -- A join could scan the table.
+    ON CONFLICT(seq) DO UPDATE SET attempts=attempts+1
+        ,locked_by=ifnull(excluded.locked_by,locked_by)
+        ,lock_expiry=iif(excluded.locked_by IS NULL,lock_expiry,OLD.until);
+END
+
+-- name: removing
+-- since: 4.4
+-- A procedure that deletes a message by its seq. With a list of seqs, SQLite may scan the table if statistics are old.
+CREATE VIEW {removing}(seq) AS SELECT 0 WHERE 0
+
+-- name: removing_do
+-- since: 4.4
+CREATE TRIGGER {removing_do} INSTEAD OF INSERT ON {removing} BEGIN
+    DELETE FROM {messages} WHERE seq=NEW.seq;
+END
+
+-- name: following
+-- since: 4.4
+-- Each follower. It has one more attempt than its row says. If is_held, it also has this token and this lease.
+CREATE VIEW {following} AS
+SELECT j.value AS seq, f.group_id, f.token, f.until, {head_holds(f)} AS is_held
+FROM {followers} f CROSS JOIN json_each(f.seqs) j
+
 -- fragment: really_claimable
 -- Group g can be claimed now. Its ready_at does not prove that, because it may be too early.
 g.paused=0

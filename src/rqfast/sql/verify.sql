@@ -400,6 +400,12 @@ WHERE {in_page(p.name)} ORDER BY p.name LIMIT :rows
 SELECT p.attempt, p.* FROM {trials} p
 WHERE {in_page(p.attempt)} ORDER BY p.attempt LIMIT :rows
 
+-- name: page_followers
+-- parameters: start, skip, rows
+-- key: text
+SELECT p.token, p.* FROM {followers} p
+WHERE {in_page(p.token)} ORDER BY p.token LIMIT :rows
+
 -- name: page_limits
 -- parameters: start, skip, rows
 -- key: text

@@ -164,7 +164,7 @@ class AdminFactory:
 
     def stats(self) -> Query[Stats]:
         now = self._now()
-        names = ("stats_messages", "stats_held", "stats_ready", "stats_groups")
+        names = ("stats_messages", "stats_held", "stats_ready", "stats_groups", "stats_followers")
         return self._query(_stats, *([name, now] for name in names))
 
     def groups(self, state: Any, order: Any, limit: Any, after: Any, prefix: Any) -> Query[list[GroupInfo]]:
@@ -278,12 +278,14 @@ class AdminFactory:
 
         def answer(rows: list[Rows]) -> list[WorkerInfo]:
             held = Counter(worker_of_token(token) for (token,) in rows[1])
+            for token, count in rows[2]:
+                held[worker_of_token(token)] += count
             return [
                 WorkerInfo(name, float(started_at), float(seen_at), holds=held[name], **_about_worker(about))
                 for name, started_at, seen_at, about in rows[0]
             ]
 
-        return self._query(answer, ["workers", now], ["stats_tokens", now])
+        return self._query(answer, ["workers", now], ["stats_tokens", now], ["stats_followers", now])
 
     def limits(self) -> Query[list[Limit]]:
         """All limits."""
@@ -394,7 +396,7 @@ def _stats(rows: list[Rows]) -> Stats:
         queue_paused=bool(queue_paused),
         history_seconds=_time(keep),
         workers=workers,
-        in_work=in_work,
+        in_work=in_work + sum(count for _, count in rows[4]),
         sleeping=sleeping,
     )
 

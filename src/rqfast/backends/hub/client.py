@@ -77,6 +77,8 @@ class HubClient:
             and batch.rows <= MAX_ROWS
             and batch.size <= MAX_REQUEST
             and (self._connection.takes_claims_ahead or not batch.claims_ahead)
+            and (self._connection.knows_followers or not batch.settles_runs)
+            and not batch.claims_many_runs
         )
 
     async def send(self, request: Request) -> Answer:

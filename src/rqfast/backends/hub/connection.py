@@ -45,6 +45,7 @@ class HubConnection(asyncio.BufferedProtocol):
         self._direct_until = 0.0
         self._takes_changes = False
         self.takes_claims_ahead: bool = False
+        self.knows_followers: bool = False
         self._wakes: asyncio.Event | None = None
 
     @property
@@ -153,6 +154,7 @@ class HubConnection(asyncio.BufferedProtocol):
         elif "welcome" in message and not self.is_welcome.done():
             self._takes_changes = "wakes" in message
             self.takes_claims_ahead = "ahead" in message
+            self.knows_followers = "followers" in message
             self.is_welcome.set_result(None)
         elif "refused" in message:
             self.leave(f"refused this process: {message['refused']}")

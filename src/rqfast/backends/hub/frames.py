@@ -10,7 +10,8 @@ A client sends
 
 and the hub answers
 
-    {"welcome": true, "wakes": ..}  the client may send requests; "wakes" allows "changed", "ahead" allows `is_ahead`
+    {"welcome": true, "wakes": ..}  the client may send requests; "wakes" allows "changed", "ahead" allows `is_ahead`,
+                                    and "followers" allows settlements of runs
     {"refused": text}               it may not, and the hub closes the connection
     [lane, number, ..]              the reply, see `encode_reply`
     [lane, number]                  this request was not applied here and will not be: ask the database
@@ -28,7 +29,7 @@ import orjson
 
 PROTOCOL = 1
 # Older hubs of this protocol may lack these, so a client asks for them.
-FEATURES = ("wakes", "ahead")
+FEATURES = ("wakes", "ahead", "followers")
 HEARTBEAT = 0.25
 # Requests above this size gain nothing from a hub.
 MAX_REQUEST = 64 << 10

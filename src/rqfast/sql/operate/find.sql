@@ -7,25 +7,31 @@ SELECT {last_seq}
 -- name: peek
 -- parameters: group, count
 -- The messages of a group, in claim order.
-SELECT {fields(k.)},k.attempts,k.due
+SELECT {fields(k.)},k.attempts+(k.seq IN (SELECT seq FROM {following} WHERE group_id={unwrap(:group)})),k.due
     ,(SELECT max(priority,0) FROM {groups} INDEXED BY {g_key} WHERE group_id={unwrap(:group)})
     ,k.error,{steps_of(k.seq)},nullif(k.expires,{OVERDUE})
 FROM {messages} k INDEXED BY {m_head}
 WHERE k.group_id={unwrap(:group)}
 ORDER BY k.rank,k.due,k.seq LIMIT :count
 
+-- fragment: as_follower
+-- Reads {x} from the row of message m among the followers of runs, which most messages lack.
+(SELECT {x} FROM {following} f WHERE f.group_id=m.group_id AND f.seq=m.seq)
+
 -- fragment: find_in
 -- Messages m with their state, token and reached limit. {x} finds them, and their group as s. A ready message with
 -- such a limit is delayed.
-SELECT {fields(m.)},m.attempts,m.due,max(s.priority,0),m.error,{steps_of(m.seq)}
+SELECT {fields(m.)},m.attempts+{as_follower(count(*))},m.due,max(s.priority,0),m.error,{steps_of(m.seq)}
     ,CASE
         WHEN m.locked_by IS NOT NULL AND m.lock_expiry>={look_at} THEN iif(m.locked_by={PARKED},'retrying','running')
+        WHEN {as_follower(f.is_held AND f.until>={look_at})} THEN 'running'
         WHEN s.paused THEN 'paused'
         WHEN m.due>{look_at} THEN 'delayed'
         WHEN m.seq=s.seq AND s.until<{look_at} IS NOT 0 THEN 'ready'  -- It is the head, and the group has no live lock.
         ELSE 'waiting'
     END
-    ,m.locked_by,nullif(m.expires,{OVERDUE}),{reached_by(m.group_id)},{sleeps(m)}
+    ,ifnull(m.locked_by,{as_follower(iif(f.is_held,f.token,NULL))})
+    ,nullif(m.expires,{OVERDUE}),{reached_by(m.group_id)},{sleeps(m)}
 FROM {messages} m {x}
 ORDER BY m.seq LIMIT :count
 

@@ -5,7 +5,7 @@
 2
 
 -- operation: keep_history
-keep_history, history_add, history_prune
+operate_all_followers, keep_history, history_add, history_prune
 
 -- name: keep_history
 -- parameters: _, seconds

@@ -39,7 +39,7 @@ resume_queue
 UPDATE {state} SET paused=0
 
 -- operation: release
-release_count, release, operate_ready
+operate_followers, release_count, release, operate_ready
 
 -- name: release_count
 UPDATE {lane} SET picked=:groups, done=(

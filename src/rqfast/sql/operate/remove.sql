@@ -25,7 +25,7 @@ group, up_to
 coalesce(:base,:name->>{purged.up_to},{last_seq})
 
 -- operation: delete
-operate_removes, delete_count, dedup_index, delete_forget, delete, operate_ready, operate_drain
+operate_removes, operate_followers, delete_count, dedup_index, delete_forget, delete, operate_ready, operate_drain
 
 -- name: delete_count
 UPDATE {lane} SET (done,picked)=(
@@ -43,7 +43,7 @@ FROM {messages} WHERE seq=:seq AND NOT {running({messages})}
 DELETE {deleted}
 
 -- operation: dead_letter
-delete_count, dead_letter, delete, operate_ready, operate_drain
+operate_followers, delete_count, dead_letter, delete, operate_ready, operate_drain
 
 -- name: dead_letter
 -- Copy the message to the dead letters. The delete that follows keeps its dedup id.
@@ -55,12 +55,12 @@ FROM {messages} m
 WHERE m.seq=:seq AND NOT {running(m)}
 
 -- operation: purge
-operate_removes, purge_group_count, purge_group_last, dedup_index, purge_group_forget, purge_group, purge_group_end,
-operate_ready, operate_drain
+operate_removes, operate_followers, purge_group_count, purge_group_last, dedup_index, purge_group_forget, purge_group,
+purge_group_end, operate_ready, operate_drain
 
 -- operation: purge_history
-operate_removes, purge_group_count, purge_group_last, dedup_index, purge_group_forget, purge_group, purge_group_end,
-operate_ready, operate_drain, history_forget
+operate_removes, operate_followers, purge_group_count, purge_group_last, dedup_index, purge_group_forget, purge_group,
+purge_group_end, operate_ready, operate_drain, history_forget
 
 -- fragment: group_rows
 -- The next messages of the group to delete.
@@ -103,8 +103,8 @@ UPDATE {lane} SET upto=NULL WHERE lane=:lane AND done<:step_size
 DELETE FROM {history} WHERE group_id={unwrap(:name)}
 
 -- operation: purge_queue
-operate_removes, purge_queue_step, purge_queue_count, dedup_index, purge_queue_forget, purge_queue,
-operate_ready, operate_drain
+operate_removes, operate_all_followers, purge_queue_step, purge_queue_count, dedup_index, purge_queue_forget,
+purge_queue, operate_ready, operate_drain
 
 -- fragment: save_step_end
 -- Save where this step ends among the messages {x}. Running messages count too, so every step is short.

@@ -8,6 +8,10 @@ SELECT m.locked_by FROM {messages} m INDEXED BY {m_lock}
 WHERE m.locked_by IS NOT NULL AND m.locked_by<>{PARKED} AND m.lock_expiry>={look_at}
 ORDER BY m.group_id,m.lock_expiry LIMIT 10000
 
+-- name: stats_followers
+-- The token of each live run, and how many of its messages have no lease of their own.
+SELECT f.token,json_array_length(f.seqs) FROM {followers} f WHERE f.until>={look_at} AND {head_holds(f)}
+
 -- name: stats_messages
 -- Count all messages and those not due in one index scan.
 SELECT count(*), coalesce(sum(k.due>{look_at}),0), {look_at}, (SELECT count(*) FROM {dead})

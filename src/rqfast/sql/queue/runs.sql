@@ -1,36 +1,7 @@
 -- A run is several consecutive messages of one group, claimed by one worker. Its token ends with "+" and the turn of
 -- the group. When its lease has expired, the next claim from the group changes the turn, which ends the whole run.
--- Only the settlements of a run have a turn in their rows. These statements add to those of claim.sql and settle.sql.
-
--- name: run_claim
--- parameters: token, visibility, count
--- short: message_seq=s deadline=e
--- After a claim has stamped one group, take its head and what follows. :token has no turn yet.
--- The INSERT always conflicts, as in claim_heads.
-INSERT INTO {messages}(seq,group_id,event)
-SELECT message_seq,0,0 FROM (
-    SELECT
-        seq message_seq,
-        iif(attempts,{NEVER},ifnull(expires,{NEVER})) deadline,
-        max(due) OVER (ORDER BY rank,due,seq) latest
-    FROM {messages} INDEXED BY {m_head}
-    -- Without likely(), SQLite may sort the whole group if the statistics show one message in each.
-    WHERE likely(group_id=(SELECT id FROM {stamped} WHERE until={t}+:visibility))
-    ORDER BY rank,due,seq LIMIT :count
-)
-WHERE {t} BETWEEN latest AND deadline  -- Stop at the first message that is not due, and skip expired ones.
-ON CONFLICT(seq) DO UPDATE
-SET (locked_by,lock_expiry)=(SELECT :token||turn,t+:visibility FROM {state}), attempts=attempts+1
-RETURNING {claimed},due,expires  -- The client needs due to sort them.
-
--- name: run_read
--- parameters: token
--- The messages of a run, read after a lost reply. Empty if the group was claimed from again.
-SELECT {fields(m.)},m.attempts,m.lock_expiry,max(g.priority,0),g.turn,m.due,m.expires
-FROM {messages} m INDEXED BY {m_lock}
-CROSS JOIN {groups} g INDEXED BY {g_key} ON g.group_id=m.group_id AND m.locked_by=:token||g.turn
-WHERE m.locked_by IS NOT NULL
-    AND m.locked_by>:token AND m.locked_by<:token||':'  -- The colon sorts just after the digits.
+-- Only the settlements of a run have a turn in their rows. followers.sql claims runs. These statements add to
+-- those of settle.sql.
 
 -- fragment: is_run
 -- True if message {x} is part of a run.

@@ -152,6 +152,10 @@ WHERE lane=:lane AND (
 SELECT json_group_array(position) FROM (
     SELECT j.key AS position FROM json_each(:rows) j
     WHERE NOT EXISTS(SELECT 1 FROM {messages} m WHERE {same_lease})
+        AND json_extract(j.value,'$[{lease.seq}]','$[{lease.token}]','$[{lease.group}]') NOT IN (
+            SELECT json_array(seq,token,group_id) FROM {following}
+            WHERE is_held AND token IN (SELECT value->>{lease.token} FROM json_each(:rows))
+        )
     UNION ALL
     SELECT j.key FROM json_each(:rows) j
     WHERE j.value->>{ack.turn} IS NOT NULL AND {run_ended(j.value->>{ack.turn})}
