@@ -206,7 +206,7 @@ def test_a_lost_lease_of_a_batch(place: Place) -> None:
 
 @pytest.mark.parametrize("raised", [False, True], ids=["returned", "raised"])
 @pytest.mark.parametrize("each", [False, True], ids=["one for all", "one each"])
-def test_a_batch_needs_one_ack_for_each_message(place: Place, each: bool, raised: bool) -> None:
+def test_an_ack_for_a_whole_batch_commits_once(place: Place, each: bool, raised: bool) -> None:
     async def scenario() -> None:
         worker = place.worker()
 
@@ -220,11 +220,10 @@ def test_a_batch_needs_one_ack_for_each_message(place: Place, each: bool, raised
 
         await publish(place, *((f"g{n}", n) for n in range(3)))
         async with serving(worker), place.connect() as transport:
-            await until(lambda: _ended(worker) == 3, "three messages")
+            await until(lambda: worker.counts.acked == 3, "three messages")
             sent = sorted(message.event for message in await transport.peek("sent"))
             dead = await transport.dead_letters()
-        assert sent == ([0, 1, 2] if each else [])
-        assert len(dead) == (0 if each else 3)
-        assert all(one.error is not None and "one outcome for each" in one.error for one in dead)
+        assert sent == ([0, 1, 2] if each else [0])
+        assert dead == []
 
     run(scenario())

@@ -108,7 +108,7 @@ def test_what_is_refused(options: dict[str, Any], message: str) -> None:
 def test_a_list_says_how_many_and_how_many_needs_a_list() -> None:
     assert "a handler whose first parameter is a list needs batch=" in refused(handle_many)
     assert "batch= and transactional=True cannot be combined" in refused(handle_many, batch=2, transactional=True)
-    assert "pass only one of run= and batch=" in refused(handle_many, batch=2, run=2)
+    assert "run= needs max_attempts=" in refused(handle_many, batch=2, run=2, max_attempts=1, dead_letter=True)
 
 
 def test_an_unknown_option_is_no_option() -> None:

@@ -117,14 +117,14 @@ class PublishCall:
             self.failed(error)
 
     def done(self, result: R) -> R:
-        """End the call with its result: an id, several ids, lost leases, or nothing."""
+        """End the call with its result: an id, several ids, lost leases, errors of acks, or nothing."""
         sending = self._sending
         if isinstance(result, int):
             sending.seq = result
         elif isinstance(result, array):
             sending.count = len(result)
-        elif isinstance(result, list) and result:
-            self.failed(LeaseLost(result[0].seq, result[0].group_id))
+        elif isinstance(result, list) and (first := next(filter(None, result), None)):
+            self.failed(first if isinstance(first, BaseException) else LeaseLost(first.seq, first.group_id))
             return result
         self._end()
         return result

@@ -112,6 +112,15 @@ class WorkerApi:
         """Acknowledge messages. The result has None or the error for each."""
         return self._dispatcher.submit_all([Settlement(lease, ACK) for lease in leases])
 
+    def ack_together(
+        self, leases: list[Lease[Any]], publish: Sequence[PublishItem], with_statements: Sequence[Sequence[Any]]
+    ) -> Future[list[BaseException | None]]:
+        """Like `ack_all`, in one transaction with messages and statements."""
+        with self._hooks.ack("ack_many", list(publish)) if self._hooks and publish else UNOBSERVED as sending:
+            calls = [Settlement(lease, ACK) for lease in leases]
+            transaction = self._operations.transaction(calls, sending.messages(publish), with_statements)
+            return sending.follow(self._dispatcher.submit_all(calls, transaction))
+
     def nack(self, lease: Lease[Any], delay: float, error: str | None, count: bool) -> Future[None]:
         """Return a message to the head of its group, with the text of the error that led to it."""
         return self._dispatcher.submit(Settlement(lease, PARK if delay else NACK, delay, error, not count))

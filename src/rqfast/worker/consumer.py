@@ -9,11 +9,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import groupby
+from operator import attrgetter
 
 from .._core import MAX_LARGE
 from ..dispatch.holding import KnownLimits
 from ..errors import OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
 from ..hooks import HookSet
+from .deep_groups import DeepGroups
 from .delivery import Claimed, Delivery
 from .held import HeldMessages
 from .hook_events import EventEmitter
@@ -91,6 +93,7 @@ class Consumer:
         self._progress = asyncio.Event()
         self._adopted: list[Delivery] = []
         self._look: asyncio.Future[None] | None = None
+        self._deep_groups = DeepGroups(subscription, source.now)
         self._outage = OutageLog(self.name)
         self._backoff = OutageBackoff()
         self._refused_since: float | None = None
@@ -131,6 +134,7 @@ class Consumer:
             else:
                 self._outage.log_recovery()
                 self._room.on_claimed(count, deliveries, settled)
+                self._deep_groups.on_claimed(deliveries, settled, self.settler.seconds)
                 if not deliveries:
                     self._quarantine.release(self)
         if look is not None and not look.done() and error is None and (count or self._is_paused):
@@ -155,10 +159,6 @@ class Consumer:
         """Return the messages that may go to the handler now. The others go back to the queue."""
         if not own:
             return own
-        for head in own if self.subscription.run is not None else ():
-            # A crash counts as an attempt of all messages of a run. So one that may have caused it is handled alone.
-            retries = (n for n, one in enumerate(head.rest) if head.message.attempts > 1 or one.attempts > 1)
-            self.cut_run(head, next(retries, len(head.rest)))
         admitted = await self._quarantine.admit(self, self._room.admit(own)) if self.is_serving else []
         if len(admitted) < len(own):
             kept = set(admitted)
@@ -193,7 +193,7 @@ class Consumer:
         """Return how many messages or runs to claim now."""
         count = 0
         if self.is_serving and not self._is_renewal_late:
-            waiting = len(self.held) + self.settler.unfinished
+            waiting = (self.held.messages if self.subscription.batch else len(self.held)) + self.settler.unfinished
             count = self._room.wanted(self.slots.count, waiting, settled, self.slots.take_busy_seconds())
             if self._room.needs_limits:
                 self.held.read_limits()
@@ -203,7 +203,7 @@ class Consumer:
         """Return a delivery for each message, or for the first one of each run."""
         if self.subscription.run is None:
             return self.track(messages)
-        runs = [list(run) for _, run in groupby(messages, lambda one: one.group_id)]
+        runs = [list(run) for _, run in groupby(messages, attrgetter("group_id"))]
         heads = self.track([run[0] for run in runs])
         for head, run in zip(heads, runs, strict=True):
             head.rest = run[1:]
@@ -217,6 +217,13 @@ class Consumer:
         self.active.update(deliveries)
         self.claims += len(deliveries)
         return deliveries
+
+    def track_behind(self, before: Delivery, message: Claimed) -> Delivery:
+        """Return the delivery of the next message of a run, for the same slot. Any thread may call this."""
+        delivery = Delivery(message, self.subscription, self.source, before.task, before.threads)
+        delivery.position = before.position + 1
+        self.active.add(delivery)
+        return delivery
 
     def cut_run(self, head: Delivery, length: int) -> None:
         """Keep this many messages behind the first one of a run. Unclaiming the next one also returns all after it."""

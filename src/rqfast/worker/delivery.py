@@ -65,7 +65,8 @@ class Delivery:
         time_limit: when the handler's time is over on the queue's clock, and what to call then. `TestWorker` needs it.
         has_returned: whether the handler has ended without an exception.
         is_overdue: whether the handler has exceeded its timeout and cannot be stopped.
-        rest: the messages behind it, if it is the first one of a run.
+        rest: the messages behind it in its run that have no delivery of their own. An ack covers them too.
+        position: its place in its run.
         held_since: when it began to wait for a slot, on the queue's clock.
         goes_first: whether it starts before the other held messages.
         needs_slot: whether `DirectCalls` must leave it to a slot.
@@ -95,6 +96,7 @@ class Delivery:
     has_returned: bool = False
     is_overdue: bool = False
     rest: Sequence[Claimed] = ()
+    position: int = 0
     held_since: float = 0.0
     goes_first: bool = False
     needs_slot: bool = False
@@ -114,6 +116,11 @@ class Delivery:
         return self.message.group_id
 
     @property
+    def size(self) -> int:
+        """How many messages it stands for."""
+        return 1 + len(self.rest)
+
+    @property
     def has_started(self) -> bool:
         return self._started > 0
 
@@ -130,6 +137,11 @@ class Delivery:
         self.duration = time.monotonic() - self._started
         if self.state is State.RUNNING:
             self.state = State.SETTLING
+
+    def share_call(self, other: Delivery) -> None:
+        """Note that this message was in the same calls of the handler as another one."""
+        self.state, self.lease_lost, self.has_returned = other.state, other.lease_lost, other.has_returned
+        self._started, self.duration = other._started, other.duration
 
     @property
     def seconds_since_start(self) -> float:
@@ -205,3 +217,12 @@ class Delivery:
     def __repr__(self) -> str:
         message = self.message
         return f"<Delivery group={message.group_id!r} id={message.seq!r} attempt={message.attempts}>"
+
+
+def messages_of(deliveries: Sequence[Delivery]) -> list[Claimed]:
+    """Return all messages that these deliveries stand for, in order."""
+    messages: list[Claimed] = []
+    for delivery in deliveries:
+        messages.append(delivery.message)
+        messages += delivery.rest
+    return messages

@@ -12,14 +12,13 @@ from collections.abc import Generator
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
+from typing import Protocol
 
 from ..hooks import HookSet
 from .attempt import Attempt
 from .delivery import Delivery
 from .handler import HandlerRunner
-from .held import HeldMessages
-from .outcomes import ACK
-from .settlement import Settler
+from .outcomes import ACK, Counts
 from .sources import MessageSource
 from .subscription import Subscription
 
@@ -38,6 +37,20 @@ def direct_calls(subscription: Subscription, source: MessageSource, hooks: HookS
     return None if subscription._has_own_decoder or source.has_own_decoder else ThreadCalls
 
 
+class Supply(Protocol):
+    """Where the next message comes from: `HeldMessages`, or `RunCalls`."""
+
+    def take_direct(self) -> Delivery | None:
+        """Return the next message if it can start without its slot. Any thread may call this."""
+
+
+class Acks(Protocol):
+    """Where plain acks go: `Settler`, or `RunCalls`."""
+
+    def add_directly(self, delivery: Delivery, notifies: bool) -> None:
+        """Save an ack. Any thread may call this."""
+
+
 class DirectCalls:
     """The calls of one slot, from a message until the slot wakes.
 
@@ -46,9 +59,10 @@ class DirectCalls:
         attempt: its call, if the handler was called for it.
     """
 
-    def __init__(self, first: Delivery, held: HeldMessages, settler: Settler, runner: HandlerRunner) -> None:
-        self._held = held
-        self._settler = settler
+    def __init__(self, first: Delivery, supply: Supply, acks: Acks, counts: Counts, runner: HandlerRunner) -> None:
+        self._supply = supply
+        self._acks = acks
+        self._counts = counts
         self._runner = runner
         self._slot = first.task
         self.delivery: Delivery | None = first
@@ -63,8 +77,8 @@ class DirectCalls:
         if self._is_cancelled:
             return None
         attempt = self.attempt = Attempt((delivery,), True)
-        self._settler.counts.claimed += 1
-        if not self._settler.counts.claimed % CALLS_IN_A_ROW:
+        self._counts.claimed += 1
+        if not self._counts.claimed % CALLS_IN_A_ROW:
             delivery.source.give_way()
         delivery.start()
         return attempt
@@ -78,11 +92,11 @@ class DirectCalls:
         delivery.outcome = ACK
         delivery.end()
         self.attempt = None
-        following = self.delivery = self._held.take_direct()
+        following = self.delivery = self._supply.take_direct()
         if following is not None:
             following.task = self._slot
         # After the last message, the slot notifies the claim loop. That can then claim for this slot too.
-        self._settler.add_directly(delivery, following is not None)
+        self._acks.add_directly(delivery, following is not None)
         return following
 
 

@@ -5,17 +5,20 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from typing import Any, TypeAlias
 
 from .attempt import Attempt
 from .delivery import Delivery, State
 from .failures import is_failure, is_task_cancelled
-from .outcomes import Outcome, as_outcome
+from .outcomes import Ack, BatchAck, Outcome, as_outcome
 from .settlement import Settler
 from .sources import MessageSource
 from .subscription import Subscription
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
+
+CallResult: TypeAlias = Outcome | BaseException | list[Outcome] | None
+"""The outcome or error of a call, or an outcome for each message. None means that they were unclaimed or lost."""
 
 
 class HandlerRunner:
@@ -59,17 +62,17 @@ class HandlerRunner:
                 outcomes.append((delivery, self._failures.undecodable(delivery, error)))
         if self._subscription.batch is not None:
             return outcomes + await self._run_batch(payloads)
-        for result in await self._results(deliveries, payloads[delivery], called) if payloads else ():
-            if outcome := await self._to_outcome(delivery, result):
-                outcomes.append((delivery, outcome))
+        result = await self.call(deliveries, payloads[delivery], called) if payloads else None
+        if isinstance(result, BaseException) and (outcome := await self.to_outcome(delivery, result)):
+            outcomes.append((delivery, outcome))
         return outcomes
 
     async def _run_batch(self, payloads: dict[Delivery, Any]) -> list[tuple[Delivery, Outcome]]:
         outcomes = []
         for call in self._calls(list(payloads)):
-            results = await self._results(call, [payloads[delivery] for delivery in call], None)
-            for delivery, result in zip(call, results, strict=False):
-                if outcome := await self._to_outcome(delivery, result):
+            result = await self.call(call, [payloads[delivery] for delivery in call])
+            for delivery, own in zip(call, for_each(result, len(call)), strict=False):
+                if outcome := await self.to_outcome(delivery, own):
                     outcomes.append((delivery, outcome))
         return outcomes
 
@@ -82,10 +85,12 @@ class HandlerRunner:
             if not self._discard_if_lost(delivery):
                 yield [delivery]
 
-    async def _results(
-        self, deliveries: list[Delivery], payload: Any, called: Attempt | None
-    ) -> Sequence[Outcome | BaseException]:
-        """Call the handler. Return an outcome or an error for each message, or none if they were unclaimed or lost."""
+    async def call(self, deliveries: list[Delivery], payload: Any, called: Attempt | None = None) -> CallResult:
+        """Call the handler.
+
+        Raises:
+            CancelledError: the worker stops, and the messages were unclaimed.
+        """
         is_batch = self._subscription.batch is not None
         try:
             try:
@@ -101,19 +106,36 @@ class HandlerRunner:
                 task = deliveries[0].task
                 while task.cancelling() and not self._stopping.is_set():
                     task.uncancel()
-            return _per_message(value, len(deliveries)) if is_batch else (as_outcome(value),)
+            if is_batch and isinstance(value, list | tuple):
+                return _per_message(value, sum([one.size for one in deliveries]))
+            result: BaseException = as_outcome(value)
         except asyncio.CancelledError as error:
             if self._handle_cancellation(deliveries):
-                return ()
-            result: BaseException = error
+                return None
+            result = error
         except BaseException as error:
             if not is_failure(error):
                 raise
             # This includes SystemExit. Only a signal or worker.stop() ends the worker, never a handler.
             result = error
-        return _for_all(result, len(deliveries)) if is_batch else (result,)
+        return self._for_batch(result, deliveries) if is_batch else result
 
-    async def _to_outcome(self, delivery: Delivery, result: Outcome | BaseException) -> Outcome | None:
+    def _for_batch(self, result: BaseException, deliveries: list[Delivery]) -> CallResult:
+        """Return what one outcome or error means for a whole batch."""
+        if not isinstance(result, Outcome) or result.is_empty:
+            return result
+        if not isinstance(result, Ack) or self._subscription.inbox is not None:
+            # It would be committed once for each message.
+            return TypeError(
+                "only an Ack of the queue's messages can commit publish= or with_statements= once for a whole batch; "
+                "return a list with one outcome for each message"
+            )
+        if any(one.lease_lost or one.state is State.FINISHED for one in deliveries):
+            self._settler.unclaim([one for one in deliveries if not self._discard_if_lost(one)])
+            return None
+        return BatchAck(result, deliveries) if deliveries[1:] or deliveries[0].rest else result
+
+    async def to_outcome(self, delivery: Delivery, result: Outcome | BaseException) -> Outcome | None:
         """Convert the handler's result or error to the outcome to save.
 
         Return None if there is nothing to save, because the message was unclaimed or its lease was lost.
@@ -156,23 +178,15 @@ class HandlerRunner:
         return True
 
 
-def _per_message(value: Any, count: int) -> Sequence[Outcome | BaseException]:
-    """Convert the result of a batch handler to one outcome for each message."""
-    if isinstance(value, list | tuple):
-        if len(value) != count:
-            raise TypeError(
-                f"a batch handler must return one outcome, or one for each of its {count} messages, got {len(value)}"
-            )
-        return [as_outcome(one) for one in value]
-    return _for_all(as_outcome(value), count)
-
-
-def _for_all(result: Outcome | BaseException, count: int) -> Sequence[Outcome | BaseException]:
-    """Use one result for all messages of a batch."""
-    if isinstance(result, Outcome) and not result.is_empty:
-        # It would be committed once for each message.
-        result = TypeError(
-            "the messages of a batch are settled in separate transactions, so one outcome with publish= or "
-            "with_statements= cannot cover them all; return a list with one outcome for each message"
+def _per_message(values: Sequence[Any], count: int) -> list[Outcome]:
+    """Convert the list that a batch handler has returned to one outcome for each message."""
+    if len(values) != count:
+        raise TypeError(
+            f"a batch handler must return one outcome, or one for each of its {count} messages, got {len(values)}"
         )
-    return [result] * count
+    return [as_outcome(one) for one in values]
+
+
+def for_each(result: CallResult, count: int) -> Sequence[BaseException]:
+    """Return the outcome or error of each message of a call."""
+    return [] if result is None else result if isinstance(result, list) else [result] * count

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from ..dispatch.holding import HoldPolicy, KnownLimits, PassedOver
 from ..errors import RqfastError
-from .delivery import Delivery
+from .delivery import Claimed, Delivery
 from .room import Room
 from .settlement import Settler
 from .sources import MessageSource
@@ -32,7 +32,7 @@ SLOW_REPLY = 0.25
 class HeldMessages:
     """Keeps messages in the order in which they start, and unclaims those that `HoldPolicy` refuses.
 
-    Only `take_direct` and `take_stuck` work outside the worker's loop.
+    Only `take_direct`, `must_return` and `take_stuck` work outside the worker's loop.
 
     Attributes:
         is_closed: whether no message may start any more. Any thread may set it.
@@ -59,6 +59,12 @@ class HeldMessages:
     def __len__(self) -> int:
         return len(self._waiting)
 
+    @property
+    def messages(self) -> int:
+        """How many messages it holds, with those of runs."""
+        with self._lock:
+            return sum([one.size for one in self._waiting])
+
     def add(self, deliveries: list[Delivery], *, is_ahead: bool) -> None:
         """Hold messages. Those that went back before, and those that should not wait, go first.
 
@@ -84,16 +90,19 @@ class HeldMessages:
             self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL, self._check)
 
     def take(self, count: int) -> list[Delivery]:
-        """Return up to this many messages for one call of the handler. A suspect is alone."""
+        """Return up to this many messages for one call of the handler, or one run. A suspect is alone."""
         taken: list[Delivery] = []
-        while self._waiting and len(taken) < count and not self.is_closed:
+        while self._waiting and count > 0 and not self.is_closed:
             with self._lock:
-                if not self._waiting or (taken and (taken[0].runs_alone or self._waiting[0].runs_alone)):
+                if not self._waiting:
+                    break
+                if taken and (taken[0].runs_alone or self._waiting[0].runs_alone or self._waiting[0].size > count):
                     break
                 delivery = self._waiting.popleft()
             if self.may_start(delivery, self._now() - delivery.held_since):
                 self._passed_over.remove(delivery)
                 taken.append(delivery)
+                count -= delivery.size
         return taken
 
     def take_direct(self) -> Delivery | None:
@@ -110,6 +119,10 @@ class HeldMessages:
                 return None
             self._passed_over.remove(delivery)
             return self._waiting.popleft()
+
+    def must_return(self, message: Claimed) -> bool:
+        """Return whether a message of a run has expired, or has too little of its lease left."""
+        return self._policy.must_return(message, 0.0)
 
     def may_start(self, delivery: Delivery, waited: float = 0.0) -> bool:
         """Return whether a message may go to the handler now. If not, unclaim it."""

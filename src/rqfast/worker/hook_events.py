@@ -20,6 +20,7 @@ class EventEmitter:
         self._name = name
         self._queue = queue
         self.hooks = hooks
+        self.has_hooks: bool = any(vars(hooks).values())
         self._now = now
 
     def claimed(self, deliveries: Sequence[Delivery], waited: float) -> AbstractContextManager[None]:

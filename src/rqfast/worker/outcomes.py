@@ -13,6 +13,7 @@ from ..old_forms import OldAck, loads_old_pickles
 from ..text import storable
 
 if TYPE_CHECKING:
+    from .delivery import Delivery
     from .sources import MessageSource
 
 
@@ -107,6 +108,22 @@ class Ack(Outcome, OldAck):
         # Outcomes are logged, so the contents of messages must not appear here.
         publish = f"publish=<{len(self.publish)} messages>" if self.publish else ""
         return f"Ack({', '.join(filter(None, (publish, _describe_statements(self))))})"
+
+
+class BatchAck(Ack):
+    """An `Ack` that commits once, with all messages of a batch. They share this object.
+
+    Attributes:
+        deliveries: the messages.
+        is_watched: whether their slot waits to take them back if the database refuses the transaction.
+        refusal: why the database did.
+    """
+
+    def __init__(self, ack: Ack, deliveries: list[Delivery]) -> None:
+        super().__init__(publish=ack.publish, with_statements=ack.with_statements)
+        self.deliveries = deliveries
+        self.is_watched: bool = False
+        self.refusal: BaseException | None = None
 
 
 class Retry(Outcome):
@@ -330,9 +347,9 @@ class Counts:
         """Messages with a final outcome."""
         return self.acked + self.dropped + self.dead
 
-    def add(self, outcome: Outcome) -> None:
+    def add(self, outcome: Outcome, *, times: int = 1) -> None:
         """Count an outcome that took effect."""
-        setattr(self, outcome.counted_as, getattr(self, outcome.counted_as) + 1)
+        setattr(self, outcome.counted_as, getattr(self, outcome.counted_as) + times)
 
     def __iadd__(self, other: Counts) -> Counts:
         for one in fields(self):

@@ -1,6 +1,6 @@
 """Decides how many messages a subscription claims. It does no I/O.
 
-The counts are messages, or runs if the subscription has `run=`.
+The counts are messages, or runs if the subscription has `run=` without `batch=`.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class FixedRoom(Room):
         self.max_wait = visibility * MAX_WAIT_FRACTION
         self.needs_limits = True
         self._visibility = visibility
-        self._ahead = math.ceil(subscription.prefetch / (subscription.run or self._batch)) * self._batch
+        self._ahead = math.ceil(subscription.prefetch / (subscription.batch or subscription.run or 1)) * self._batch
         # Each pair has a monotonic time, and the number of places that stay empty until then.
         self._empty: list[tuple[float, int]] = []
 

@@ -23,6 +23,7 @@ from .job_routes import JobRoutes
 from .lease_renewal import LeaseRenewer
 from .outcomes import Counts
 from .paused_subscriptions import Pauses
+from .run_sizes import RunSizes
 from .schedules import store_schedules, watch_schedules
 from .sources import MessageSource, QueueSource
 from .subscription import Subscription
@@ -220,7 +221,7 @@ class WorkerRun:
                 self.transport,
                 subscription.selection,
                 min_priority=subscription.min_priority,
-                run=subscription.run,
+                runs=None if subscription.run is None else RunSizes(subscription.run, subscription.batch),
                 **options,
             )
         else:

@@ -7,6 +7,7 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from .delivery import Delivery
+from .direct_calls import DirectCalls
 from .handler import HandlerRunner
 from .outcomes import is_plain_ack
 
@@ -21,50 +22,76 @@ MAX_SECONDS = 0.5
 class RunCalls:
     """The calls of one run. Their acks are saved together at its end, or when its time is over."""
 
-    def __init__(self, consumer: Consumer, runner: HandlerRunner, head: Delivery) -> None:
+    def __init__(
+        self, consumer: Consumer, runner: HandlerRunner, direct: type[DirectCalls] | None, head: Delivery
+    ) -> None:
         self._consumer = consumer
         self._settler = consumer.settler
         self._runner = runner
-        self._head = head
-        self._rest = deque(head.rest)
-        self._acks: list[Delivery] = []
+        self._direct = direct
+        self._current = head
+        self._rest, head.rest = deque(head.rest), ()
+        self._acks: deque[Delivery] = deque()
         self._last_ack: Delivery | None = None
         self._is_late = False
 
     async def run(self, waited: float) -> None:
         """Handle the run. `waited` is how long the slot was free, in seconds."""
-        consumer, delivery = self._consumer, self._head
-        timer = consumer.loop.call_later(MAX_SECONDS, self._on_late)
+        timer = self._consumer.loop.call_later(MAX_SECONDS, self._on_late)
         try:
-            while await self._handle(delivery, waited) and self._rest:
-                [delivery], waited = consumer.track([self._rest.popleft()]), 0.0
-                delivery.task = self._head.task
-                if self._is_late or consumer.held.is_closed or not consumer.is_serving:
+            while await self._handle(waited) and self._rest:
+                must_end, delivery, waited = self._must_end, self._next(), 0.0
+                if must_end:
                     self._settler.unclaim([delivery])
                     break
-                if not consumer.held.may_start(delivery):
+                if not self._consumer.held.may_start(delivery):
                     break
         except asyncio.CancelledError:
-            if self._rest and delivery.outcome is not None and delivery.outcome.is_final:
-                self._settler.unclaim(consumer.track([self._rest[0]]))
+            if self._rest and self._current.outcome is not None and self._current.outcome.is_final:
+                self._settler.unclaim([self._next()])
             raise
         finally:
             timer.cancel()
             self._save_acks()
 
-    async def _handle(self, delivery: Delivery, waited: float) -> bool:
-        """Handle one message. Return False if it went back or was lost, and with it the rest of the run."""
-        settler = self._settler
-        settler.counts.claimed += 1
+    @property
+    def _must_end(self) -> bool:
+        return self._is_late or self._consumer.held.is_closed or not self._consumer.is_serving
+
+    def _next(self) -> Delivery:
+        self._current = self._consumer.track_behind(self._current, self._rest.popleft())
+        return self._current
+
+    def take_direct(self) -> Delivery | None:
+        """See `Supply`."""
+        if not self._rest or self._must_end or self._consumer.held.must_return(self._rest[0]):
+            return None
+        return self._next()
+
+    def add_directly(self, delivery: Delivery, notifies: bool = False) -> None:
+        """See `Acks`."""
+        self._acks.append(delivery)
+        self._last_ack = delivery
+
+    async def _handle(self, waited: float) -> bool:
+        """Handle the current message, and perhaps later ones. Return False if the rest went back or was lost."""
+        settler, called = self._settler, None
+        if self._direct is not None:
+            calls = self._direct(self._current, self, self, settler.counts, self._runner)
+            await calls.run()
+            if calls.delivery is None:
+                return True
+            called = calls.attempt
+        delivery = self._current
+        settler.counts.claimed += called is None
         with self._consumer.events.claimed([delivery], waited):
-            outcomes = await self._runner.run([delivery])
+            outcomes = await self._runner.run([delivery], called)
             if not outcomes:
                 return False
             outcome = outcomes[0][1]
             if is_plain_ack(outcome):
                 settler.handled(delivery, outcome)
-                self._acks.append(delivery)
-                self._last_ack = delivery
+                self.add_directly(delivery)
                 return True
             # The database refuses an ack that overtakes those before it.
             self._save_acks()
@@ -80,6 +107,5 @@ class RunCalls:
         self._save_acks()
 
     def _save_acks(self) -> None:
-        for delivery in self._acks:
-            self._settler.add(delivery)
-        self._acks.clear()
+        while self._acks:
+            self._settler.add(self._acks.popleft())

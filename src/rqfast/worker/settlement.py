@@ -9,15 +9,16 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from itertools import repeat
+from itertools import accumulate, repeat
+from operator import attrgetter
 from typing import Any
 
 from ..errors import LeaseLost, OutcomeUnknown, RqfastError, SchemaError
-from .delivery import Delivery, State
+from .delivery import Delivery, State, messages_of
 from .failures import FailurePolicy
 from .hook_events import EventEmitter
 from .outages import OUTAGES
-from .outcomes import ACK, Counts, Dead, Outcome, Retry, Unclaim, is_plain_ack
+from .outcomes import ACK, BatchAck, Counts, Dead, Outcome, Retry, Unclaim, is_plain_ack
 from .sources import REFUSALS, MessageSource
 from .subscription import Subscription
 
@@ -51,6 +52,7 @@ class Settler:
         on_fatal: Callable[[BaseException], None],
     ) -> None:
         self._name = subscription.name
+        self._has_runs = subscription.run is not None
         self._source = source
         self._visibility = visibility
         self._events = events
@@ -117,14 +119,23 @@ class Settler:
         Args:
             delay: how long the groups wait, in seconds. This is only for messages that no handler has seen.
         """
-        for delivery in deliveries:
+        runs: set[str] = set()
+        for delivery in sorted(deliveries, key=attrgetter("position")) if self._has_runs else deliveries:
             if delivery.state is not State.FINISHED:
                 delivery.outcome = Unclaim(delay, was_seen=delivery.state is not State.CLAIMED)
                 self.finish(delivery)
+                if delivery.group_id in runs:
+                    self._settled(delivery)
+                    continue
+                if self._has_runs:
+                    runs.add(delivery.group_id)
                 self.add(delivery)
 
     async def wait(self, delivery: Delivery) -> bool:
-        """Wait until a message is settled. Return whether it is done for good."""
+        """Wait until a message is settled. Return whether it is done for good.
+
+        This also ends if the database refuses a `BatchAck` that is watched.
+        """
         if delivery.state is not State.FINISHED:
             await self._waiters.setdefault(delivery, self._loop.create_future())
         return delivery.outcome is not None and delivery.outcome.is_final and not delivery.lease_lost
@@ -138,7 +149,7 @@ class Settler:
         deliveries, self._repeated, self._again = self._again + new, len(self._again), []
         acks = [one for one in deliveries if one.outcome is ACK or is_plain_ack(one.outcome)]
         if acks:
-            self._start(acks, partial(self._source.ack_all, [one.message for one in acks]), has_list=True)
+            self._start(acks, partial(self._source.ack_all, messages_of(acks)), has_list=True)
         for delivery in deliveries if len(acks) < len(deliveries) else ():
             if not is_plain_ack(delivery.outcome):
                 self._start_one(delivery)
@@ -147,7 +158,12 @@ class Settler:
         return started + new
 
     def _start_one(self, delivery: Delivery) -> None:
-        self._start([delivery], partial(self._submit, delivery), has_list=False)
+        ack = delivery.outcome
+        if type(ack) is not BatchAck:
+            self._start([delivery], partial(self._submit, delivery), has_list=False)
+        elif delivery is ack.deliveries[-1]:
+            submit = partial(self._source.ack_together, messages_of(ack.deliveries), ack.publish, ack.with_statements)
+            self._start(ack.deliveries, submit, has_list=True)
 
     def _start(self, deliveries: list[Delivery], submit: Callable[[], Future[Any]], *, has_list: bool) -> None:
         try:
@@ -214,11 +230,20 @@ class Settler:
         deliveries = self._sent.pop(future, [])
         error = _cancelled() if future.cancelled() else future.exception()
         failures = future.result() if has_list and error is None else repeat(error)
+        if type(failures) is list and len(failures) > len(deliveries) > 0:
+            # The acks of a run succeed in order, so the last one speaks for all.
+            failures = [failures[end - 1] for end in accumulate(one.size for one in deliveries)]
+        is_rolled_back = bool(deliveries) and type(deliveries[0].outcome) is BatchAck and any(failures)
+        unsettled = []
         for delivery, failure in zip(deliveries, failures, strict=False):
-            if failure is None:
-                self._settled(delivery)
-            else:
+            if failure is not None:
                 self._on_error(delivery, failure)
+            elif is_rolled_back:
+                unsettled.append(delivery)  # The lease of another message was lost.
+            else:
+                self._settled(delivery)
+        if unsettled:
+            self.unclaim(unsettled)
 
     def _settled(self, delivery: Delivery) -> None:
         outcome = delivery.outcome
@@ -227,9 +252,9 @@ class Settler:
             self.counts.given_back += outcome.was_seen
             return
         self.finish(delivery)
-        self.counts.add(outcome)
-        self.calls += 1
-        self.seconds += delivery.duration
+        self.counts.add(outcome, times=delivery.size)
+        self.calls += delivery.size
+        self.seconds += delivery.duration * delivery.size
         if outcome.is_final:
             self.failures.forget(delivery)
         if self._events.hooks.settled:
@@ -257,9 +282,14 @@ class Settler:
                 "%s: could not return %s to its group, its lease ends in %.1f s: %s",
                 self._name, delivery, delivery.message.remaining(), error,
             )  # fmt: skip
+        elif type(outcome) is BatchAck and outcome.is_watched:
+            outcome.refusal, delivery.outcome = error, None
+            self._wake(delivery)
         elif not isinstance(error, REFUSALS) and outcome.is_empty:
             self.finish(delivery)
             self._on_fatal(error)
+        elif type(outcome) is BatchAck and self._has_runs:
+            self.unclaim(outcome.deliveries)  # Its slot was cancelled, so nobody looks for the cause.
         elif delivery.was_refused and isinstance(outcome, Retry):
             log.error(
                 "%s: the database refuses every change of %s, retrying when its lease ends: %s",
@@ -273,6 +303,7 @@ class Settler:
 
     async def _after_refusal(self, delivery: Delivery, outcome: Outcome, error: BaseException) -> None:
         """Choose the next outcome to try. `on_error` is called once, because its outcome may be refused as well."""
+        delivery.rest = ()  # They go back with a retry, or when their lease ends.
         if isinstance(outcome, Dead) and outcome.is_empty:
             log.error(
                 "%s: cannot move %s to the dead letters, retrying in %g s: %s",
@@ -300,7 +331,7 @@ class Settler:
             return
         delivery.lease_lost = True
         self.finish(delivery)
-        self.counts.lost += 1
+        self.counts.lost += delivery.size
         log.warning(
             "%s: lost the lease of %s; the handler's result was discarded. Another worker took the message or an "
             "operator released it. If this happens often, raise visibility (%g s)",
@@ -312,7 +343,11 @@ class Settler:
         """Note that a message is no longer in work."""
         delivery.state = State.FINISHED
         self.active.discard(delivery)
-        if self._waiters and (waiter := self._waiters.pop(delivery, None)) and not waiter.done():
+        if self._waiters:
+            self._wake(delivery)
+
+    def _wake(self, delivery: Delivery) -> None:
+        if (waiter := self._waiters.pop(delivery, None)) and not waiter.done():
             waiter.set_result(None)
 
 

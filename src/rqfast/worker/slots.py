@@ -13,6 +13,7 @@ from .delivery import Delivery, State
 from .direct_calls import direct_calls
 from .handler import HandlerRunner
 from .outages import LOG_INTERVAL
+from .run_batch import RunBatch
 from .run_calls import RunCalls
 
 if TYPE_CHECKING:
@@ -83,10 +84,12 @@ class Slots:
                 async with self._shared.quarantine.alone(self._consumer, first) as may_start:
                     if may_start:
                         await self._call(deliveries, waited)
+            elif self._subscription.run and self._subscription.batch:
+                await RunBatch(self._consumer, self._runner, deliveries).run(waited)
             elif first.rest:
-                await RunCalls(self._consumer, self._runner, first).run(waited)
+                await RunCalls(self._consumer, self._runner, self._direct, first).run(waited)
             elif self._direct is not None and not first.needs_slot:
-                calls = self._direct(first, self._held, self._settler, self._runner)
+                calls = self._direct(first, self._held, self._settler, self._settler.counts, self._runner)
                 await calls.run()
                 if calls.delivery is not None:
                     await self._call([calls.delivery], 0.0, calls.attempt)

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from typing import Any, Protocol
 
-from .._core import MAX_RUNS, Claim, Lease
+from .._core import Claim, Lease
 from ..backends.base import Query
 from ..errors import RqfastError, SchemaError, StatementError
 from ..group_filter import GroupFilter
@@ -16,6 +16,7 @@ from ..messages import Message, PublishItem, Step
 from ..text import describe_traceback
 from ..transport.aio import AsyncTransport
 from ..transport.worker_api import WorkerApi
+from .run_sizes import RunSizes
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -104,6 +105,12 @@ class MessageSource(Protocol):
         """Remove messages. The result has None or the error for each."""
         return gather(*map(self.ack, messages), return_exceptions=True)
 
+    def ack_together(
+        self, messages: list[Any], publish: Sequence[PublishItem], with_statements: Sequence[Sequence[Any]]
+    ) -> Future[list[BaseException | None]]:
+        """Like `ack_all`, in one transaction with these messages and statements. If any result is an error, all failed."""
+        raise NotImplementedError  # `HandlerRunner` refuses this for a table.
+
     def nack(self, message: Any, delay: float, error: str | None, count: bool) -> Future[Any]:
         """Return a message to the head of its group. The group waits for `delay` seconds.
 
@@ -174,7 +181,7 @@ class QueueSource(MessageSource):
 
     Args:
         groups: which groups to claim from.
-        run: how many consecutive messages of a group a claim gets at most. By default, only the first one.
+        runs: the sizes of claims that take consecutive messages of a group. By default, a claim takes the first one.
         dead_letter: a group for dead letters. With True or None, they go to the dead-letter table of the queue.
     """
 
@@ -186,7 +193,7 @@ class QueueSource(MessageSource):
         worker_id: str,
         visibility: float,
         min_priority: int = 0,
-        run: int | None = None,
+        runs: RunSizes | None = None,
         dead_letter: Any = None,
     ) -> None:
         self.name: str = transport.worker_api.queue or ""
@@ -197,7 +204,7 @@ class QueueSource(MessageSource):
         self._worker_id = worker_id
         self._visibility = visibility
         self._min_priority = min_priority
-        self._run = run
+        self._runs = runs
         self._dead_letter = dead_letter
         self._waiting: list[Claim] = []
 
@@ -205,23 +212,28 @@ class QueueSource(MessageSource):
         return await self._claim(limit, self._min_priority, waits, is_ahead)
 
     async def _claim(self, limit: int, min_priority: int, waits: bool, is_ahead: bool) -> list[Lease[Any]]:
-        # Each run needs a claim of its own.
-        count, size = (min(limit, MAX_RUNS), self._run) if self._run else (1, limit)
-        arguments = self._worker_id, self._visibility, min_priority, size, True, bool(self._run), self._groups
-        claims = [Claim(*arguments) for _ in range(count)]
+        common = self._worker_id, self._visibility, min_priority
+        if self._runs is None:
+            claims = [Claim(*common, limit, True, False, self._groups)]
+        else:
+            sizes = self._runs.claims(limit)
+            claims = [Claim(*common, one.limit, True, True, self._groups, one.runs, one.depth) for one in sizes]
         futures = [self._api.claim(claim, waits=waits, is_ahead=is_ahead) for claim in claims]
-        self._waiting = claims if waits else []
-        if waits and count > 1:
+        waiting = self._waiting = list(claims) if waits else []
+        if len(waiting) > 1:
             for future in futures:
-                future.add_done_callback(lambda _: self._end(claims))
+                future.add_done_callback(lambda _: self._end(waiting))
         leases: list[Lease[Any]] = []
         failure = None
         try:
-            for future in futures:
+            for claim, future in zip(claims, futures, strict=True):
                 try:
-                    leases += await future
+                    leases += (found := await future)
                 except RqfastError as error:
                     failure = error
+                else:
+                    if self._runs is not None:
+                        self._runs.learn(claim, found)
         except CancelledError:
             self._api.unclaim_soon(leases)
             for future in futures:
@@ -255,6 +267,11 @@ class QueueSource(MessageSource):
 
     def ack_all(self, messages: list[Lease[Any]]) -> Future[list[BaseException | None]]:
         return self._api.ack_all(messages)
+
+    def ack_together(
+        self, messages: list[Lease[Any]], publish: Sequence[PublishItem], with_statements: Sequence[Sequence[Any]]
+    ) -> Future[list[BaseException | None]]:
+        return self._api.ack_together(messages, publish, with_statements)
 
     def nack(self, message: Lease[Any], delay: float, error: str | None, count: bool) -> Future[Any]:
         return self._api.nack(message, delay, error, count)

@@ -69,10 +69,11 @@ class Subscription(OldSubscription):
         concurrency: how many messages are handled at once. By default, as many as the worker says.
         visibility: the length of a lease in seconds. The worker extends it while the handler runs. By default, as
             long as the worker says.
-        batch: how many messages the handler gets at most, as a list. They belong to different groups. By default, it
-            gets one message, not a list.
+        batch: how many messages the handler gets at most, as a list. Without `run`, they belong to different groups.
+            By default, it gets one message, not a list.
         run: how many consecutive messages of one group are claimed at most. The handler gets them one after the other,
-            and they are acknowledged together. This is for busy groups. By default, each message is claimed alone.
+            or with `batch` in one list, and they are acknowledged together. This is for busy groups. By default, each
+            message is claimed alone.
         prefetch: how many more messages, of other groups, are claimed while the handlers run. With 0, a message is only
             claimed for a free handler. By default, the worker holds what its handlers finish in about 50 ms.
         max_attempts: after how many deliveries a failing message goes to `dead_letter`.
@@ -189,8 +190,8 @@ class Subscription(OldSubscription):
             raise ConfigError(f"{self.name}: with batch=, the handler's first parameter must be a list[...]")
         if self.batch is not None and self.transactional:
             raise ConfigError(
-                f"{self.name}: batch= and transactional=True cannot be combined, because the messages of a batch are "
-                "settled in separate transactions"
+                f"{self.name}: batch= and transactional=True cannot be combined; return one Ack(publish=[..], "
+                "with_statements=[..]) for the whole batch, or a list with one for each message"
             )
         if self.run is not None:
             self._check_run()
@@ -203,11 +204,6 @@ class Subscription(OldSubscription):
     def _check_run(self) -> None:
         if self.address is not None:
             raise ConfigError(f"{self.name}: run= is only for the queue, not for tables")
-        if self.batch is not None:
-            raise ConfigError(
-                f"{self.name}: pass only one of run= and batch=; the messages of a run belong to one group, and those "
-                "of a batch to different groups"
-            )
         if self.max_attempts == 1:
             raise ConfigError(
                 f"{self.name}: run= needs max_attempts= of 2 or more, because a crash counts as an attempt of each "
