@@ -73,9 +73,9 @@ def check_worked(
     server: Server, queue: str | None, work: Work, done: Iterable[tuple[str, int]], is_empty: bool = True
 ) -> None:
     """Fail unless `done` has each message once, in the order of its group, and the queue is empty if it must be."""
-    names = Statements(queue).names
-    left = server.query(f'SELECT count(*) FROM "{names["messages"]}"')
-    assert left == [(0,)] or not is_empty, f"{left[0][0]} messages were left"
+    if is_empty:
+        left = server.query(f'SELECT count(*) FROM "{Statements(queue).names["messages"]}"')
+        assert left == [(0,)], f"{left[0][0]} messages were left"
     of_group: dict[str, list[int]] = {}
     for group, number in done:
         of_group.setdefault(group, []).append(number)

@@ -1,0 +1,71 @@
+"""Workers on a few deep groups, against an older commit and Redis Streams. The goals of runs are against 60f7fc7."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from functools import partial
+from importlib.util import find_spec
+
+import pytest
+
+from .compare import Comparison
+from .launch import Program
+from .measure import Cost
+from .older import Older
+from .peers.redis_streams import RedisStreams
+from .programs import deep_groups
+from .report import Report
+from .servers import Server
+from .sizes import Sizes
+from .test_peers import available
+
+pytestmark = [pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
+ON_FILES_TOO = True
+
+MESSAGES, RUN = 100_000, 1000
+BATCH, BATCH_GROUPS = 500, 8
+# The goals by the number of nodes. 0 is the SQLite file.
+BATCH_GOALS = {1: 0.6, 0: 0.8}
+
+
+@pytest.mark.parametrize(
+    ("title", "groups", "goals"),
+    [
+        pytest.param("10 deep groups", 10, {1: 1.5, 0: 2}, id="10-groups"),
+        pytest.param("one deep group", 1, {1: 2.3, 0: 2.5}, id="one-group"),
+    ],
+)
+def test_runs(
+    comparison: Comparison,
+    server: Server,
+    sizes: Sizes,
+    older: Older | None,
+    title: str,
+    groups: int,
+    goals: dict[int, float],
+) -> None:
+    if older is None:
+        pytest.skip("needs --against")
+    run = partial(Program(deep_groups.consume_runs, MESSAGES, {"run": RUN}, groups).run, server, sizes)
+    with comparison.of({"new": run, "older": partial(run, older.source)}):
+        what = f"a worker with run={RUN}, {title}"
+        comparison.add("older", what, "new", "older", older.name, goals.get(server.nodes))
+
+
+def test_batches(comparison: Comparison, server: Server, report: Report, sizes: Sizes) -> None:
+    def on_redis() -> Cost:
+        # A new server for each round. A used one would rewrite its growing log during a round.
+        with ExitStack() as stack:
+            options = {"address": available(stack, report, (RedisStreams,))[RedisStreams], "batch": BATCH}
+            return Program(deep_groups.consume_stream, MESSAGES, options, BATCH_GROUPS, drains=False).run(server, sizes)
+
+    with ExitStack() as stack:
+        if not available(stack, report, (RedisStreams,)):
+            pytest.skip(f"Redis Streams is {report.machine[RedisStreams.name]}")
+    if find_spec("hiredis") is None:
+        pytest.skip("Redis Streams is not measured: hiredis is not installed, and its client is slow without it")
+    program = Program(deep_groups.consume_batches, MESSAGES, {"batch": BATCH, "run": BATCH}, BATCH_GROUPS)
+    with comparison.of({"new": partial(program.run, server, sizes), "redis": on_redis}):
+        what = f"a worker with batch={BATCH}, run={BATCH}, {BATCH_GROUPS} deep groups"
+        against = f"{RedisStreams.name}, {BATCH} at once"
+        comparison.add("peers", what, "new", "redis", against, BATCH_GOALS.get(server.nodes))
