@@ -44,7 +44,7 @@ class TransportOptions:
         max_in_flight: maximum number of messages of `publish_many` and `publish_soon` on their way at once.
         claim_ahead: how many leases `claim` gets from the database at once. It hands them out one by one.
         ack_soon: `ack` returns at once, and is committed in the background. `flush` and `close` raise its errors.
-        max_poll: maximum pause between two polls of a waiting claim, in seconds.
+        max_poll: maximum pause between two polls of a waiting claim, in seconds. In a file, commits cause polls too.
         dedup_window: how long a `dedup_id` is remembered, in seconds.
         dedup_scope: "queue" lets a `dedup_id` count in the whole queue, "group" only in its group.
         hub: `unix:/path` of the hub on this machine, or False for none. Defaults to the variable RQFAST_HUB.

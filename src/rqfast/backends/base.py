@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, Self, TypeVar
 
@@ -10,6 +11,7 @@ from .._core import Batch, Publish, Reply, ReplySummary, Request
 from ..errors import Unavailable
 from ..sql import Statements
 from .clock import QueueClock
+from .commit_watch import CommitWatch
 from .hub.client import HubClient
 
 R = TypeVar("R")
@@ -148,6 +150,10 @@ class Backend(Protocol):
 
     async def find_work(self, filters: list[ClaimFilter]) -> list[WorkFound]:
         """Return for each filter whether a claim would find a message."""
+
+    def wake_on_commit(self, watch: CommitWatch, wake: Callable[[], None]) -> AbstractContextManager[None]:
+        """Call `wake` on this loop when `watch` wants a poll during the block. Only a file shows commits cheaply."""
+        return nullcontext()
 
     async def query(self, query: Query[R]) -> R:
         """Read one state of the database that includes every confirmed write, unless the query is weak."""

@@ -28,7 +28,8 @@ from .._core import (
 )
 from ..backends.base import Query
 from ..backends.clock import QueueClock
-from ..backends.locks import NonReentrantLock, Sleepers
+from ..backends.commit_watch import CommitWatch
+from ..backends.locks import NonReentrantLock
 from ..backends.sqlite.database import MAX_BATCH_SIZE, SqliteDatabase
 from ..backends.sqlite.user_connection import UserConnectionPublisher
 from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable
@@ -44,6 +45,7 @@ from .poll_policy import PollPolicy
 from .prefixes import PrefixIndexes
 from .publish_many import LINGER
 from .publish_soon import PublishFuture, ThreadOutgoing
+from .sleeping_claims import SleepingClaims
 from .timers import DueTimers
 
 log: logging.Logger = logging.getLogger("rqfast")
@@ -76,7 +78,7 @@ class BlockingSqliteDispatcher:
         self._timers = DueTimers(database.statements, database.clock)
         self._is_timer_due = False
         self._indexes = PrefixIndexes(database.statements, for_sqlite)
-        self._notifications = 0
+        self._commits = CommitWatch()
         self._caller = UserConnectionPublisher(database)
         self.closed: bool = False
         self.restart()
@@ -92,7 +94,7 @@ class BlockingSqliteDispatcher:
         self._runner = DeliveryThread(self._run_waiting)
         # A `publish_many` runs the batches itself. Two threads would only take turns at Python's lock, which is slower.
         self._caller_runs_until = 0.0
-        self._sleepers = Sleepers()
+        self._sleeping = SleepingClaims()
         self._claim_ahead = BlockingClaimAhead(self, self._options.claim_ahead, self._runner.want)
 
     def start(self, calls: Sequence[Operation]) -> None:
@@ -303,7 +305,7 @@ class BlockingSqliteDispatcher:
         acked = False
         while True:
             self._run_timers(self._is_timer_due)
-            seen = self._notifications
+            seen = self._sleeping.notifications
             acks_too = call.ack is not None
             try:
                 self._check_prefix(call)
@@ -403,12 +405,14 @@ class BlockingSqliteDispatcher:
             self._write_lock.run(self._run_batch)
 
     def _find_work(self, call: Claim) -> bool:
+        began = time.monotonic()
         look = partial(self._database.look, call.min_priority, call.group_filter)
         work, next_ready = self._write_lock.run(look)
         if self._timers.need_a_look(next_ready):
             self._run_timers(True)
             work, next_ready = self._write_lock.run(look)
         self._policy.polled(work, next_ready)
+        self._commits.polled(work, began)
         return work
 
     def _run_timers(self, is_due: bool) -> None:
@@ -426,15 +430,18 @@ class BlockingSqliteDispatcher:
             log.warning("the timers of the queue could not be run, the next claim tries again: %s", error)
 
     def _sleep(self, pause: float, seen: int) -> None:
-        self._sleepers.sleep(pause, lambda: self._notifications != seen or self.closed)
+        if not self.closed:
+            self._sleeping.sleep(pause, seen, self._wants_poll if self._database.is_file else None)
         if self.closed:
             raise Closed("this transport was closed while a claim was waiting")
+
+    def _wants_poll(self) -> bool:
+        return self._commits.wants_poll(self._write_lock.run(self._database.version))
 
     def stir(self) -> None:
         """Wake the waiting claims to poll again."""
         self._policy.stirred()
-        self._notifications += 1
-        self._sleepers.wake()
+        self._sleeping.wake()
 
     def close(self) -> None:
         """Finish queued calls, then close the database."""

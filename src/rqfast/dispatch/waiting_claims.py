@@ -15,6 +15,7 @@ import orjson
 
 from .._core import Claim, Transaction
 from ..backends.base import Backend, ClaimFilter, Query, WorkFound
+from ..backends.commit_watch import CommitWatch
 from ..call_future import cancel_tasks
 from ..errors import Closed, RqfastError
 from . import notify
@@ -50,6 +51,7 @@ class WaitingClaims:
         self._dispatcher = dispatcher
         self._backend = backend
         self._policy = policy
+        self._commits = CommitWatch()
         self._indexes = PrefixIndexes(backend.statements, backend.prepare_statement)
         self._checking: asyncio.Task[None] | None = None
         self._creating: Future[Any] | None = None
@@ -207,6 +209,7 @@ class WaitingClaims:
         self._claims = []
         if not polled:
             return
+        began = time.monotonic()
         try:
             await self._dispatcher.opened()
             await self._choose_indexes(polled)
@@ -224,6 +227,7 @@ class WaitingClaims:
         next_ready = min((ready for _, ready in found.values() if ready is not None), default=None)
         has_work = {one for one, (is_work, _) in found.items() if is_work}
         self._policy.polled(bool(has_work), next_ready)
+        self._commits.polled(bool(has_work), began)
         now = time.monotonic()
         for claim in polled:
             if claim.is_abandoned:
@@ -249,7 +253,7 @@ class WaitingClaims:
         return dict(zip(filters, await self._backend.find_work(filters), strict=True))
 
     async def _sleep(self) -> None:
-        """Wait until the next poll is due, or until this process or a hub reports a message."""
+        """Wait until the next poll is due, this process or a hub reports a message, or the file changes."""
         now = time.monotonic()
         left = min(claim.wait_until for claim in self._claims) - now
         pause = min(self._policy.rest(self._backend.now()), max(left, 0.0))
@@ -258,8 +262,9 @@ class WaitingClaims:
         takes_any = any(claim.group_filter is None and claim.min_priority == 0 for claim in self._claims)
         self._backend.hub.wake_on_work(self._notified, takes_any)
         try:
-            async with asyncio.timeout(pause):
-                await self._notified.wait()
+            with self._backend.wake_on_commit(self._commits, self._notified.set):
+                async with asyncio.timeout(pause):
+                    await self._notified.wait()
         except TimeoutError:
             pass
 

@@ -153,7 +153,7 @@ class RefusedRows:
 class PollTimer:
     """Waits between two polls of a table, longer and longer.
 
-    The wait ends early when a row becomes due, or when `poll_now` is called.
+    The wait ends early when a row becomes due, or when `poll_now` or `poll_once` is called.
     """
 
     def __init__(self, now: Callable[[], float], max_interval: float) -> None:
@@ -166,6 +166,10 @@ class PollTimer:
     def poll_now(self) -> None:
         """End the wait, and use the shortest interval again."""
         self._interval = MIN_INTERVAL
+        self._changed.set()
+
+    def poll_once(self) -> None:
+        """End the wait, but keep the interval. The change may have nothing to do with the table."""
         self._changed.set()
 
     def poll_in(self, delay: float) -> None:

@@ -147,3 +147,7 @@ SELECT id, EXISTS(SELECT 1 FROM sqlite_master WHERE name=:table) FROM rqfast_dat
 -- parameters: identity
 -- The last statement of a write. In another database, NOT NULL fails and rolls everything back.
 INSERT INTO rqfast_database(one,id) SELECT 1,NULL WHERE NOT EXISTS(SELECT 1 FROM rqfast_database WHERE id=:identity)
+
+-- name: data_version
+-- Only for files. This number changes when another connection commits, so a waiting claim knows when to poll.
+PRAGMA data_version

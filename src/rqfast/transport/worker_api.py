@@ -6,6 +6,7 @@ import math
 import time
 from asyncio import Future
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
+from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
 from .. import validation
@@ -24,6 +25,7 @@ from .._core import (
     unclaim,
 )
 from ..backends.base import Query, ReadFunction
+from ..backends.commit_watch import CommitWatch
 from ..messages import PublishItem
 from ..schedules import Rule
 from ..sql import Statements
@@ -94,6 +96,10 @@ class WorkerApi:
     async def close_backend(self) -> None:
         """Close the connections of a transport whose `close` was cancelled."""
         await self._backend.close()
+
+    def wake_on_commit(self, watch: CommitWatch, wake: Callable[[], None]) -> AbstractContextManager[None]:
+        """See `Backend.wake_on_commit`."""
+        return self._backend.wake_on_commit(watch, wake)
 
     async def opened(self) -> None:
         """Wait until the transport is open. Before that, `now` is not the queue's time."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from asyncio import Future
 from collections import deque
 from collections.abc import Sequence
@@ -14,6 +15,7 @@ from typing import Any
 import orjson
 
 from .._core import ClaimFuture
+from ..backends.commit_watch import CommitWatch
 from ..dispatch import notify
 from ..errors import Closed, LeaseLost, RqfastError, Unavailable
 from ..inbox.inspect import prepare_statements
@@ -96,6 +98,7 @@ class InboxSource(MessageSource):
         self._check_statistics_at = 0.0
         self._warned_no_delay = False
         self._timer = PollTimer(self._api.now, self._api.max_poll)
+        self._commits = CommitWatch()
         self._task: asyncio.Task[None] | None = None
         self._request_lock = asyncio.Lock()
         self._notified = False
@@ -311,9 +314,12 @@ class InboxSource(MessageSource):
             while self._settlements or self._claims:
                 self._timer.start_poll()
                 async with self._request_lock:
+                    began = time.monotonic()
                     is_idle = await self._send_next()
+                self._commits.polled(not is_idle, began)
                 if is_idle and self._claims:
-                    await self._timer.wait()
+                    with self._api.wake_on_commit(self._commits, self._timer.poll_once):
+                        await self._timer.wait()
         except asyncio.CancelledError:
             # The event loop is closing.
             while self._claims:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Hashable, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
 from time import sleep
 from typing import Any, TypeVar
 
@@ -14,6 +15,7 @@ from ...sql import Statements
 from ...sql.user_statements import for_sqlite
 from ..base import Backend, ClaimFilter, Query, WorkFound
 from ..clock import QueueClock
+from ..commit_watch import CommitWatch
 from ..hub.client import HubClient
 from ..hub.connection import MAX_SILENCE
 from .database import MAX_BATCH_SIZE, SqliteDatabase
@@ -168,6 +170,21 @@ class SqliteBackend(Backend):
         return await asyncio.get_running_loop().run_in_executor(
             self._thread, lambda: [self._database.look(priority, groups) for priority, groups in filters]
         )
+
+    def wake_on_commit(self, watch: CommitWatch, wake: Callable[[], None]) -> AbstractContextManager[None]:
+        """The writing thread checks by itself. Waking it from the loop would cost several times as much."""
+        loop = asyncio.get_running_loop()
+
+        def check() -> bool:
+            # An error must not end the thread. The poll meets it too, and reports it to the callers.
+            with suppress(Exception):
+                if not watch.wants_poll(self._database.version()):
+                    return loop.is_closed()
+            with suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(wake)
+            return True
+
+        return self._thread.checking(check) if self._database.is_file else nullcontext()
 
     async def query(self, query: Query[R]) -> R:
         """Reads have their own connection and thread, except for a database in memory."""

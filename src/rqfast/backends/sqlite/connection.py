@@ -80,6 +80,7 @@ class Connection:
 
     Attributes:
         may_create: whether the next opening may create the file.
+        openings: how often it was opened.
     """
 
     def __init__(
@@ -91,6 +92,7 @@ class Connection:
         self._busy_timeout = busy_timeout
         self._prepare = prepare
         self.may_create: bool = False
+        self.openings: int = 0
         self._process = _this_process()
         self._db: sqlite3.Connection | None = None
         self._files: OpenFiles | None = None
@@ -228,6 +230,7 @@ class Connection:
             self._close()
             raise
         self.may_create = False
+        self.openings += 1
         return db
 
     def _close(self) -> None:

@@ -439,6 +439,20 @@ class SqliteDatabase:
         self.clock.saw(t)
         return bool(work), ready_at
 
+    def version(self) -> object:
+        """Return a value that changes when another connection commits. It also changes if it cannot be read."""
+        try:
+            # Each opening, as after a fork, counts from the start.
+            return self.read(self.statements.opening["data_version"]), self._writer.openings
+        except (sqlite3.Error, Closed):
+            # The poll that follows reports the error to the callers.
+            return object()
+
+    @property
+    def is_file(self) -> bool:
+        """Whether other connections can reach the database."""
+        return self.path != ":memory:"
+
     @property
     def reads_apart(self) -> bool:
         """Whether `ask` has its own connection, so that its caller needs no lock."""

@@ -4,16 +4,22 @@ from __future__ import annotations
 
 import os
 import threading
+import time
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future
+from contextlib import contextmanager
 from functools import partial
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from typing import Any, ParamSpec, TypeAlias, TypeVar
+
+from ..commit_watch import CHECK_INTERVAL
 
 P = ParamSpec("P")
 R = TypeVar("R")
 Task: TypeAlias = tuple[Future[Any], Callable[[], Any]]
+# Returns True if it needs no further call. It must not raise.
+Check: TypeAlias = Callable[[], bool]
 
 
 class WriteThread(Executor):
@@ -28,6 +34,7 @@ class WriteThread(Executor):
     def _reset(self) -> None:
         self._pid = os.getpid()
         self._work: SimpleQueue[Task | None] = SimpleQueue()
+        self._checks: set[Check] = set()
         self._starting = threading.Lock()
         self._thread: threading.Thread | None = None
         # The thread does not refer to this object, and ends with it.
@@ -42,9 +49,21 @@ class WriteThread(Executor):
         self._work.put((future, partial(fn, *args, **kwargs)))
         with self._starting:
             if self._thread is None:
-                self._thread = threading.Thread(target=_run, args=(self._work,), name="rqfast-sqlite", daemon=True)
+                arguments = self._work, self._checks
+                self._thread = threading.Thread(target=_run, args=arguments, name="rqfast-sqlite", daemon=True)
                 self._thread.start()
         return future
+
+    @contextmanager
+    def checking(self, check: Check) -> Iterator[None]:
+        """Call `check` in the thread every `CHECK_INTERVAL` seconds during the block, between its other work."""
+        try:
+            self._checks.add(check)
+            # Without checks, the thread sleeps until it gets work.
+            self.submit(bool)
+            yield
+        finally:
+            self._checks.discard(check)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """End the thread after its last work."""
@@ -53,8 +72,22 @@ class WriteThread(Executor):
             self._thread.join()
 
 
-def _run(tasks: SimpleQueue[Task | None]) -> None:
-    while (task := tasks.get()) is not None:
+def _run_checks(checks: set[Check]) -> None:
+    checks.difference_update([check for check in checks.copy() if check()])
+
+
+def _run(tasks: SimpleQueue[Task | None], checks: set[Check]) -> None:
+    check_at = 0.0
+    while True:
+        if checks and time.monotonic() >= check_at:
+            _run_checks(checks)
+            check_at = time.monotonic() + CHECK_INTERVAL
+        try:
+            task = tasks.get(timeout=max(0.0, check_at - time.monotonic()) if checks else None)
+        except Empty:
+            continue
+        if task is None:
+            return
         future, work = task
         if future.set_running_or_notify_cancel():
             try:
