@@ -30,6 +30,7 @@ class Sizes(NamedTuple):
     behind: int = 100_000
     idle: float = 15.0
     polling: float = 5.0
+    wakes: int = 15
     lapse: float = 60.0
     floor: int = 100_000
     embedded: int = 20_000
@@ -68,6 +69,7 @@ QUICK = Sizes(
     behind=4000,
     idle=2.0,
     polling=1.0,
+    wakes=3,
     lapse=8.0,
     floor=10_000,
     embedded=1000,

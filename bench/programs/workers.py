@@ -17,6 +17,15 @@ TABLE = [
     "CREATE INDEX jobs_claim ON jobs(target, id)",
     "CREATE INDEX jobs_lease ON jobs(target, until) WHERE until IS NOT NULL",
 ]
+INBOX = rqfast.Inbox.describe(
+    "jobs",
+    id=rqfast.Column("id", generated=True),
+    fifo_group="target",
+    attempt=rqfast.Column("attempt", generated=True),
+    locked_until="until",
+    token="token",
+    payload="payload",
+)
 FILL = """
 WITH RECURSIVE numbers(n) AS (SELECT 0 UNION ALL SELECT n+1 FROM numbers WHERE n+1<?)
 INSERT INTO jobs(target, payload) SELECT ?||(n%?), json_object('number', n) FROM numbers
@@ -63,16 +72,7 @@ def consume_rows(job: Job) -> None:
         for statement in TABLE:
             rqfast.Database(queue).execute(statement)
         rqfast.Database(queue).execute(FILL, job.messages, PREFIX, job.groups)
-    inbox = rqfast.Inbox.describe(
-        "jobs",
-        id=rqfast.Column("id", generated=True),
-        fifo_group="target",
-        attempt=rqfast.Column("attempt", generated=True),
-        locked_until="until",
-        token="token",
-        payload="payload",
-    )
-    _work(job, rqfast.Worker(job.url), source=inbox, max_attempts=5, dead_letter="failed")
+    _work(job, rqfast.Worker(job.url), source=INBOX, max_attempts=5, dead_letter="failed")
 
 
 async def consume_lone(job: Job) -> None:
