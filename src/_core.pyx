@@ -32,7 +32,7 @@ import orjson
 
 from rqfast.errors import (
     Closed, ConfigError, DuplicateMessage, InvalidMessage, LeaseLost, MalformedReply, NoResults, OutcomeUnknown, OutOfOrder,
-    RqfastError, SchemaError, StatementError, TransactionRefused, Unavailable,
+    RqfastError, SchemaError, StatementError, TransactionRefused, Unavailable, ZstdMissing,
 )
 
 cdef object _dumps = orjson.dumps
@@ -41,6 +41,7 @@ cdef object _Fragment = orjson.Fragment
 
 include "core/json_numbers.pxi"
 include "core/wire.pxi"
+include "core/compression.pxi"
 include "core/lease.pxi"
 include "core/operations.pxi"
 include "core/free_list.pxi"
@@ -51,6 +52,7 @@ include "core/streams.pxi"
 include "core/bookmark.pxi"
 include "core/row_stream.pxi"
 include "core/json_rows.pxi"
+include "core/bound_events.pxi"
 include "core/admin.pxi"
 include "core/request.pxi"
 include "core/claimed_rows.pxi"

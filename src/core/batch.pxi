@@ -485,7 +485,7 @@ cdef class Batch:
         if not self.has_options:
             request.plain_publishes = self.publishes
             return 0
-        request.publishes = _json([_full_row(call) for call in self.publishes])
+        request.publishes = [_full_row(call) for call in self.publishes]
         for call in self.publishes:
             request.if_waiting = max(request.if_waiting, call.if_waiting)
             request.expires = request.expires or call.expires != 0

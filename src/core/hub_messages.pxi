@@ -43,7 +43,7 @@ def encode_request(Request request not None):
     cdef Publish call
     settled = None if request.settled_groups is None else [(group,) for group in request.settled_groups]
     groups = list(request.priorities.items()) if request.priorities else None
-    publishes = _raw(request.publishes)
+    publishes = request.publishes
     if request.plain_publishes:
         publishes = [(call.group, call.text) for call in request.plain_publishes]
     return _dumps([
@@ -102,7 +102,7 @@ def decode_request(list fields not None):
             request.if_waiting = max(request.if_waiting, row[IF_WAITING])
             request.expires = request.expires or row[EXPIRES] is not None
     if request.has_options:
-        request.publishes = _text(publishes)
+        request.publishes = publishes
     else:
         request.plain_publishes = [_plain_publish(group, event) for group, event in publishes or ()]
     if ids is not None and len(ids) != request.publish_count:

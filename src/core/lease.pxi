@@ -114,16 +114,21 @@ cdef class Lease:
     def event(self):
         """The event, decoded on first access. If the decoder raises an error, the lease stays unchanged."""
         if not self._decoded:
-            self._event = self._decode(self._raw)
+            self._event = self._decode(self._text())
             self._decoded = True
             _track(self)
         return self._event
 
     @property
     def raw(self):
-        """The event exactly as it was encoded (str)."""
+        """The event exactly as it was encoded (str). A compressed event is unpacked first, which can fail."""
         if self._raw is None:
             self._raw = dump_json(self._event).decode()
+        return self._text()
+
+    cdef object _text(self):
+        # `_raw` is the stored text until somebody reads the event.
+        self._raw = unpack_event(self._raw)
         return self._raw
 
     @property
@@ -154,7 +159,10 @@ cdef class Lease:
         if self.seq != that.seq or self.token != that.token or self.group_id != that.group_id:
             return False
         if self._raw is not None and that._raw is not None:
-            return self._raw == that._raw
+            try:
+                return self._raw == that._raw or self._text() == that._text()
+            except ValueError:
+                return False
         return self.event == that.event
 
     def __hash__(self):
@@ -206,6 +214,11 @@ def has_expired(Lease lease not None):
     """Return whether the `expires` of a message has passed since its first claim, so that no handler must get it."""
     # JSON may have rounded the time. If the database disagreed, the message would be claimed again and again.
     return lease._message_expiry != 0 and <double>lease._clock() > lease._message_expiry + 1e-5
+
+
+def event_size(Lease lease not None):
+    """Return about how many bytes the event of a lease has as JSON. This neither unpacks it nor fails."""
+    return _unpacked_size(lease.raw if lease._raw is None else lease._raw)
 
 
 def worker_of_token(str token not None):

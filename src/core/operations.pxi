@@ -327,8 +327,15 @@ cdef class Publish(Operation):
 
     @property
     def text(self):
-        """The event as JSON text."""
+        """The event as it is stored: JSON text, or its compressed form."""
         return self.data.decode()
+
+    cpdef Publish compress(self):
+        """Compress the event if that pays, and return this message. Call it before the message is submitted."""
+        cdef bytes packed = _packed(self.data)
+        self.size += len(packed) - len(self.data)
+        self.data = packed
+        return self
 
     cdef Py_ssize_t _size(self) except -1:
         return self.size

@@ -5,6 +5,7 @@ cpdef enum _Statement:
     LANE_STEP, LANE_STEP_PUBLISHING, CLOCK_STEP, ACK_VERDICT, GUARD, ACK_DELETE, SETTLE_VERDICT
     DEAD_INSERT, DEAD_DELETE, SETTLE_APPLY, GROUPS_READY, GROUPS_DRAIN, PUBLISH_PLAIN, PUBLISH_GROUPS
     DEDUP_PRUNE, DEDUP_TAKE, DEDUP_GUARD, PUBLISH_FULL, PUBLISH_FULL_GROUPS, DEDUP_SEQS, DEDUP_SEQS_AGAIN
+    PUBLISH_BOUND, PUBLISH_BOUND_EVENTS
     PUBLISH_WAITING, PUBLISH_EXPIRES, PUBLISH_TIMER, WAKE_DUE
     # `Program._serve_lines` sends all from M_RUNNING to LEAVING_DO.
     M_RUNNING, OCCUPIED, ROOM, LIMIT_CLAIM_DROP, LIMIT_CLAIM, LIMIT_REFUSE_DROP, LIMIT_REFUSE, LIMIT_FREE_DROP, LIMIT_FREE
@@ -258,7 +259,7 @@ cdef class Program:
             if request.plain_publishes:
                 messages += request.plain_publishes
             elif request.publish_count:
-                messages.append(_shift_acks(request.publishes, acks) if request.has_dependents and acks else request.publishes)
+                messages += _shift_acks(request.publishes, acks) if request.has_dependents and acks else request.publishes
                 has_options = request.has_options
                 if_waiting = max(if_waiting, request.if_waiting)
                 expires = expires or request.expires
@@ -273,16 +274,24 @@ cdef class Program:
             return 0
         names = _json(groups)
         if not has_options:
-            self._add(PUBLISH_PLAIN, [_events_by_group(messages, self.texts.as_json)])
+            bound = _bound_messages(messages)
+            for pairs in bound:
+                self._add(PUBLISH_BOUND, pairs)
+            if not bound:
+                self._add(PUBLISH_PLAIN, [_events_by_group(messages, self.texts.as_json)])
             self._add(PUBLISH_GROUPS, [names])
             return 0
-        rows = _join(messages)
+        # With `if_waiting`, an event can end up in another message than that of its row.
+        bound = [] if if_waiting else _take_large_events(messages)
+        rows = _json(messages)
         if dedups:
             self._add(DEDUP_PRUNE, [])
             self._add(DEDUP_TAKE, [rows, self.lane, window])
             if new_ids:
                 self._add(DEDUP_GUARD, [rows, self.lane, _json(new_ids)])
         self._add(PUBLISH_WAITING if if_waiting else PUBLISH_FULL, [rows, self.lane])
+        for pairs in bound:
+            self._add(PUBLISH_BOUND_EVENTS, [self.lane] + pairs)
         if expires and not if_waiting:
             self._add(PUBLISH_EXPIRES, [rows, self.lane])
         if expires:
@@ -556,13 +565,9 @@ cdef str _by_token(list acks):
     return (<bytes>_dumps(tokens, option=orjson.OPT_NON_STR_KEYS)).decode()
 
 
-cdef str _shift_acks(str messages, Py_ssize_t before):
+cdef list _shift_acks(list rows, Py_ssize_t before):
     # A message names the ack that it depends on by its position.
-    cdef list rows = _loads(messages)
-    for row in rows:
-        if row[TIED_ACK] is not None:
-            row[TIED_ACK] += before
-    return _json(rows)
+    return [row if row[TIED_ACK] is None else _with_field(row, TIED_ACK, row[TIED_ACK] + before) for row in rows]
 
 
 cdef Py_ssize_t _groups_wanted(list sets) except -1:

@@ -37,13 +37,6 @@ cpdef str check_id(value, str argument):
     return value
 
 
-cdef enum:
-    # A cluster replicates this in about a second.
-    MAX_EVENT = 16 << 20
-
-MAX_EVENT_SIZE = MAX_EVENT
-
-
 cdef bytes _encoded(object event, object encode):
     if type(event) is bytes:
         return _checked_json(<bytes>event)
@@ -90,6 +83,9 @@ cdef Publish _simple_publish(str group, bytes data):
         raise InvalidMessage(
             f"event must have at most {MAX_EVENT:,} bytes as JSON, got {len(data):,}; store large data elsewhere and "
             "publish its address", "event")
+    if PyBytes_AS_STRING(data)[0] == c'z':
+        # Nobody has checked the text of an orjson.Fragment or of `model_dump_json`. It must not look compressed.
+        raise InvalidMessage("event must be JSON text, got text that begins with 'z'", "event")
     cdef Publish call = Publish.__new__(Publish)
     call.group = group
     # A result of orjson keeps a buffer of several times its size, which the limit of the streams would not see.

@@ -58,7 +58,7 @@ cdef class Request:
     # Only the keys count.
     cdef dict settled_groups
     # Messages. They are rows if any has options, else `Publish` objects.
-    cdef str publishes
+    cdef list publishes
     cdef list plain_publishes
     cdef readonly Py_ssize_t publish_count
     # The priority of each of their groups.

@@ -12,11 +12,13 @@ cdef class RowStream(Stream):
     Args:
         caller: the stream of its thread or task, whose fences stop it too.
         make_operation: converts a row that is not plain, given its position. Raises the error for a bad one.
+            It must not compress.
         encode: the `encode` option.
         max_rows, max_size: the rows and bytes of a chunk, after which `put` returns True.
 
     Attributes:
         add_headers: returns a row with the headers of hooks, or is None.
+        compress: the `compress` option.
         on_unsent: is called when there is a row to hand over and there was none before. It can be None.
         clock, until: `put` also returns True once the clock has reached `until`. The clock can be None.
         bookmark: the position of an import with `resume=`, or None.
@@ -31,6 +33,7 @@ cdef class RowStream(Stream):
     cdef Py_ssize_t max_rows
     cdef Py_ssize_t max_size
     cdef public object add_headers
+    cdef public bint compress
     cdef public object on_unsent
     cdef public object clock
     cdef public double until
@@ -120,6 +123,9 @@ cdef class RowStream(Stream):
             if self.add_headers is not None:
                 call = self._message(self.add_headers(row))
             call.digest = self.bookmark.read
+        if self.compress:
+            # The digest has the plain event, so an import can continue with or without the option.
+            call.compress()
         # Check this after the last Python code, during which another thread can stop or close it.
         if self.reason is not None:
             return True

@@ -30,6 +30,7 @@ cdef class Submitter:
         get_running_loop: asyncio's function. `get_future_factory` is called again when its result changes.
         can_claim_now: returns whether a claim of this `min_priority` can skip the poll.
         encode: the `encode` option.
+        compress: the `compress` option.
         unclaim: unclaims leases that no caller got.
         default_worker_id: returns the id for a claim without one.
     """
@@ -44,17 +45,19 @@ cdef class Submitter:
     cdef FutureFactory futures
     cdef bint wake_is_due
     cdef object encode
+    cdef bint compress
     cdef object unclaim
     cdef object default_worker_id
 
     def __init__(self, Batcher batcher not None, get_future_factory, wake, get_running_loop, can_claim_now, encode,
-                 unclaim, default_worker_id):
+                 unclaim, default_worker_id, *, bint compress=False):
         self.batcher = batcher
         self.get_future_factory = get_future_factory
         self.wake = wake
         self.get_running_loop = get_running_loop
         self.can_claim_now = can_claim_now
         self.encode = encode
+        self.compress = compress
         self.unclaim = unclaim
         self.default_worker_id = default_worker_id
 
@@ -122,6 +125,8 @@ cdef class Submitter:
         call = make_simple_publish(group_id, event, priority, delay, rank, headers, dedup_id, key, self.encode)
         if call is None:
             return None
+        if self.compress:
+            call.compress()
         future = self.new_future()
         call.future = future
         self._start(call)

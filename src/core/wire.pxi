@@ -72,6 +72,7 @@ ROWS = {
 cdef Py_ssize_t SETTLE_OP = ROWS["settle"].index("op")
 cdef Py_ssize_t SETTLE_ARGUMENT = ROWS["settle"].index("argument")
 cdef Py_ssize_t UNSEEN_RETRY = len(ROWS["retry"])
+cdef Py_ssize_t PUBLISHED_EVENT = ROWS["publish"].index("event")
 cdef Py_ssize_t DEDUP_ID = ROWS["publish"].index("dedup_id")
 cdef Py_ssize_t TIED_ACK = ROWS["publish"].index("ack")
 cdef Py_ssize_t IF_WAITING = ROWS["publish"].index("if_waiting")

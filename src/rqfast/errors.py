@@ -193,6 +193,10 @@ class ConfigError(RqfastError, ValueError):
     """An option or URL is wrong."""
 
 
+class ZstdMissing(ConfigError):
+    """This process can neither compress nor unpack events. Internal: callers catch `ConfigError`."""
+
+
 class InvalidMessage(RqfastError, ValueError):
     """An argument has a wrong value. Nothing was sent.
 

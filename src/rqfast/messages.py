@@ -8,7 +8,7 @@ from datetime import timedelta
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 from . import old_forms
-from ._core import load_json
+from ._core import load_json, unpack_event
 from .old_forms import loads_old_pickles, required
 
 T_co = TypeVar("T_co", covariant=True)
@@ -193,7 +193,8 @@ class StoredMessage(Generic[T_co]):
     def event(self) -> T_co:
         """The event. It is decoded when you first read it, and raises the decoder's errors."""
         if not self._event:
-            self._event.append(self._decode(self.raw))
+            # Only a damaged event is still compressed. The decoder must not get it.
+            self._event.append(self._decode(unpack_event(self.raw)))
         return self._event[0]
 
     @property

@@ -10,7 +10,7 @@ from functools import cache
 from typing import Any
 
 from . import validation
-from ._core import load_json
+from ._core import load_json, load_zstd
 from .errors import ConfigError
 from .sql.names import queue_of
 
@@ -48,6 +48,7 @@ class TransportOptions:
         dedup_window: how long a `dedup_id` is remembered, in seconds.
         dedup_scope: "queue" lets a `dedup_id` count in the whole queue, "group" only in its group.
         hub: `unix:/path` of the hub on this machine, or False for none. Defaults to the variable RQFAST_HUB.
+        compress: store large events compressed. Reading them needs no option.
     """
 
     queue: str | None = None
@@ -65,6 +66,7 @@ class TransportOptions:
     dedup_window: float = 300.0
     dedup_scope: str = "queue"
     hub: str | bool | None = None
+    compress: bool = False
 
     def __post_init__(self, prefix: str | None) -> None:
         self.queue = queue_of(self.queue, prefix)
@@ -83,6 +85,10 @@ class TransportOptions:
             raise ConfigError(f"ack_soon must be True or False, got {self.ack_soon!r}")
         self.max_poll = validation.option_seconds(self.max_poll, "max_poll")
         self.dedup_window = validation.option_seconds(self.dedup_window, "dedup_window")
+        if not isinstance(self.compress, bool):
+            raise ConfigError(f"compress must be True or False, got {self.compress!r}")
+        if self.compress:
+            load_zstd("compress=True")
 
     @property
     def decoder(self) -> Callable[[str], Any]:

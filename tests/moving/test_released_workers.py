@@ -32,15 +32,20 @@ SECONDS = 40.0
 pytestmark = pytest.mark.skipif(not HAS_SIGKILL, reason="no SIGKILL here")
 
 
+def source_of(release):
+    """Build a release, and return the folder with its package."""
+    find = ["git", "cat-file", "-e", f"{release}^{{commit}}"]
+    if not shutil.which("git") or subprocess.run(find, cwd=ROOT, capture_output=True).returncode:
+        pytest.skip(f"git does not have the commit {release}")
+    from bench.older import build
+
+    return build(release).source
+
+
 @pytest.fixture(scope="module")
 def sources():
     """The folder with the package of each version."""
-    find = ["git", "cat-file", "-e", f"{RELEASE}^{{commit}}"]
-    if not shutil.which("git") or subprocess.run(find, cwd=ROOT, capture_output=True).returncode:
-        pytest.skip(f"git does not have the commit {RELEASE}")
-    from bench.older import build
-
-    return {"old": build(RELEASE).source, "new": Path(rqfast.__file__).parents[1]}
+    return {"old": source_of(RELEASE), "new": Path(rqfast.__file__).parents[1]}
 
 
 @pytest.fixture(params=["embedded", pytest.param("one node", marks=pytest.mark.cluster("one node"))])

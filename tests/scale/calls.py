@@ -81,6 +81,9 @@ def publishes(queue: Queue, counted: Counted) -> None:
                 queue.publish(group, 1, **options)
         with counted(f"publish_many to {group}"):
             queue.publish_many([(group, 1), (group + fresh, 2)])
+        for key in (None, group):
+            with counted(f"large events with the key {key} to {group}"):
+                queue.publish_many([Message(group, "a" * 20_000, key=key)] * 2, atomic=True)
 
 
 def settlements(queue: Queue, counted: Counted) -> None:

@@ -251,7 +251,7 @@ def fill(db: sqlite3.Connection, statements: Statements, prefix: str, rows: int)
 
 def faults(db: sqlite3.Connection, statements: Statements, text: str) -> list[str]:
     """Return the steps of a plan that read a whole table or sort more than the request's own rows."""
-    count = max(map(int, re.findall(r"\?(\d)", text)), default=text.count("?"))
+    count = max(map(int, re.findall(r"\?(\d)", text)), default=0) + len(re.findall(r"\?(?!\d)", text))
     plan = db.execute(f"EXPLAIN QUERY PLAN {text}", [None] * count).fetchall()
     found = [detail for _, _, _, detail in plan if reads_all(statements, text, detail)]
     for _, parent, _, detail in plan:

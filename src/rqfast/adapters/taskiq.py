@@ -49,7 +49,7 @@ except ModuleNotFoundError as _error:
 
 from .. import validation
 from .._core import Lease
-from ..errors import OutcomeUnknown, RqfastError, Unavailable
+from ..errors import OutcomeUnknown, RqfastError, Unavailable, ZstdMissing
 from ..messages import Duration, Message
 from ..redaction import redact_options, redact_url
 from ..schedules import Rule
@@ -213,6 +213,10 @@ class RqfastBroker(AsyncBroker):
                 message.task_id = "{schedule}@{run_at}".format_map(lease.headers)
                 data = self.formatter.dumps(message).message
             delayed = self._delayed_run(lease, message)
+        except ZstdMissing as error:
+            log.error("message %d of %r waits for another worker: %s", lease.seq, lease.group_id, error)
+            await self.queue.nack(lease, self._visibility, count=False)
+            return None
         except Exception as error:
             await self._refuse(lease, f"taskiq cannot read the message: {error}")
             return None

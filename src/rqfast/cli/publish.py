@@ -12,6 +12,7 @@ import typer
 from .._core import load_json
 from ..messages import Header, Message
 from ..transport.connect import connect
+from ..transport.sync import Transport
 from ..units import parse_rate
 from .checkpoint import Checkpoint
 from .console import print_result
@@ -92,6 +93,9 @@ def publish(
         float | None, duration_option(help="Time after which the message becomes a dead letter unless it was claimed.")
     ] = None,
     json: Json = False,
+    compress: Annotated[
+        bool, typer.Option("--compress", help="Store large payloads compressed. Upgrade the workers first.")
+    ] = False,
 ) -> None:
     """Publish one message and print its id. Without GROUP, publish one message per record of --file or stdin.
 
@@ -125,7 +129,7 @@ def publish(
         if if_waiting is not None and key is None:
             raise InvalidUsage("--if-waiting needs --key")
         payload = _payload(event, encoding)
-        with connect(IN_MEMORY) if dry_run else open_queue(url, queue, create=create) as transport:
+        with _open(url, queue, create, dry_run, compress) as transport:
             seq = transport.publish(group and group_prefix + group, payload, dedup_id=dedup_id, key=key, **options)
         if dry_run:
             print_checked(json, 1)
@@ -150,12 +154,20 @@ def publish(
         run = None if resume is None else checkpoint.run
         message_format = MessageFormat(reader, group_prefix, dedup_field, key_field, defaults, run)
         window = {} if resume is None else {"dedup_window": RESUME_DEDUP_WINDOW}
-        with connect(IN_MEMORY) if dry_run else open_queue(url, queue, create=create, **window) as transport:
+        with _open(url, queue, create, dry_run, compress, **window) as transport:
             if dry_run:
                 print_checked(json, check_records(transport, reader, message_format, checkpoint))
             else:
                 checkpoint.check_target(describe_target(url, transport))
                 RecordPublisher(transport, reader, message_format, checkpoint, max_rate).run(json)
+
+
+def _open(
+    url: str | None, queue: str | None, create: bool, dry_run: bool, compress: bool, **options: Any
+) -> Transport[Any]:
+    if dry_run:
+        return connect(IN_MEMORY, compress=compress)
+    return open_queue(url, queue, create=create, compress=compress, **options)
 
 
 def _check_record_options(

@@ -100,6 +100,7 @@ class Dispatcher:
             encode=options.encode,
             unclaim=self.unclaim_soon,
             default_worker_id=default_worker_id,
+            compress=options.compress,
         )
         self.new_future: Callable[[], CallFuture[Any]] = self.submitter.new_future
         self.start: Callable[[Operation], None] = self.submitter.start

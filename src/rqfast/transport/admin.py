@@ -11,9 +11,9 @@ from typing import Any, TypeVar
 import orjson
 
 from .. import old_forms, validation
-from .._core import FIELDS, AdminOperation, Publish, check_id, load_json, worker_of_token
+from .._core import FIELDS, AdminOperation, Publish, check_id, load_json, unpack_event, worker_of_token
 from ..backends.base import Query, QueueInfo, Rows
-from ..errors import InvalidMessage
+from ..errors import InvalidMessage, ZstdMissing
 from ..group_filter import prefix_upper_bound
 from ..messages import (
     DeadLetter,
@@ -328,7 +328,7 @@ class AdminFactory:
         attempts, due, priority, error, steps = row[len(FIELDS) : _MORE]
         published_at = fields.pop("published_at")
         return {
-            "raw": fields.pop("event"),
+            "raw": _readable(fields.pop("event")),
             "_headers": fields.pop("headers"),
             "_decode": self._decode,
             "published_at": _time(published_at),
@@ -414,6 +414,16 @@ def _about_worker(text: str) -> dict[str, Any]:
     }
 
 
+def _readable(stored: str) -> str:
+    """Return the text of an event. A damaged one keeps its stored form, so that operators can see and remove it."""
+    try:
+        return unpack_event(stored)
+    except ZstdMissing:
+        raise
+    except ValueError:
+        return stored
+
+
 def _schedule(row: list[Any]) -> ScheduleInfo:
     name, group_id, event, text, next_at, last_at, paused = row
     rule = Rule.decode(text)
@@ -426,7 +436,7 @@ def _schedule(row: list[Any]) -> ScheduleInfo:
         last_at=_time(last_at),
         paused=bool(paused),
         worker=rule.worker,
-        raw=event,
+        raw=_readable(event),
     )
 
 

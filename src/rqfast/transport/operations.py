@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import math
 import secrets
 import time
@@ -40,6 +41,7 @@ class OperationFactory:
     def __init__(self, options: TransportOptions, queue: QueueInfo) -> None:
         self.queue = queue
         self._encode = options.encode
+        self._compress = options.compress
         self._max_batch = options.max_batch
         self._name = options.queue
         self._dedup_window = options.dedup_window
@@ -63,7 +65,7 @@ class OperationFactory:
                 group_id, event, priority, delay, rank, headers, dedup_id, key, self._encode
             )
             if call is not None:
-                return call
+                return call.compress() if self._compress else call
         if if_waiting is not None:
             validation.validate_choice(if_waiting, IF_WAITING, "if_waiting")
             if key is None:
@@ -72,7 +74,7 @@ class OperationFactory:
                 raise InvalidMessage("pass either if_waiting or dedup_id, not both", "dedup_id")
             # The database saves under this id which message this one became.
             dedup_id = f"if_waiting:{secrets.token_urlsafe(12)}"
-        return _core.make_publish(
+        call = _core.make_publish(
             group_id,
             event,
             encode=self._encode,
@@ -86,6 +88,7 @@ class OperationFactory:
             expires=0.0 if expires is None else validation.seconds(expires, "expires", positive=True),
             per_group=self._dedup_per_group and if_waiting is None,
         )
+        return call.compress() if self._compress else call
 
     def item(self, item: Any, position: int) -> _core.Publish:
         """Create a publish from a `Message`, or a tuple of its first two or three fields."""
@@ -115,8 +118,13 @@ class OperationFactory:
 
     def row_stream(self, outgoing: Outgoing, add_headers: Callable[[Any], Any] | None) -> _core.RowStream:
         """Return a stream for the items of a `publish_many`."""
-        stream = _core.RowStream(outgoing.own_stream(), self.item, self._encode, self._max_batch, MAX_SIZE)
-        stream.add_headers = add_headers
+        plain = self
+        if self._compress:
+            # The stream compresses a row itself, after it has added the row to the digest of `resume=`.
+            plain = copy.copy(self)
+            plain._compress = False
+        stream = _core.RowStream(outgoing.own_stream(), plain.item, self._encode, self._max_batch, MAX_SIZE)
+        stream.add_headers, stream.compress = add_headers, self._compress
         return stream
 
     def resume(self, name: Any) -> Resume | None:

@@ -35,6 +35,7 @@ class BackendOptions(TypedDict, total=False):
     dedup_window: float | timedelta
     dedup_scope: Literal["queue", "group"]
     hub: str | Literal[False] | None
+    compress: bool
     timeout: float | timedelta
     connect_retries: int
     retry_delay: float | timedelta

@@ -77,7 +77,7 @@ class Context(OldContext):
 
     @property
     def raw(self) -> str | bytes:
-        """The payload as it is stored."""
+        """The payload as it was encoded. A compressed one is unpacked."""
         raw: str | bytes = self._delivery.message.raw
         return raw
 

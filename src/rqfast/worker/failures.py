@@ -8,6 +8,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from ..errors import ZstdMissing
 from ..messages import NOT_TRIED_AGAIN
 from ..text import describe_exception, describe_for_log, handler_exc_info
 from .backoff import default_delay
@@ -169,7 +170,10 @@ class FailurePolicy:
         """Return the outcome of a message whose payload cannot be decoded."""
         delivery.fail(error)
         outcome = self._subscription.on_undecodable
-        if outcome is None:
+        if isinstance(error, ZstdMissing):
+            # Nothing is wrong with the message, so it waits for a worker that can read it.
+            outcome = Retry(self._visibility, count=False)
+        elif outcome is None:
             has_limit = self._subscription.max_attempts is not None
             outcome = Dead("undecodable") if has_limit else Retry(self._visibility)
         log.error(

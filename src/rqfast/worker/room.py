@@ -8,8 +8,9 @@ from __future__ import annotations
 import math
 import random
 import time
+from typing import Any
 
-from .._core import AHEAD_BYTES
+from .._core import AHEAD_BYTES, Lease, event_size
 from ..dispatch.holding import READ_INTERVAL, KnownLimits
 from .delivery import Delivery
 from .subscription import Subscription
@@ -175,7 +176,7 @@ class AdaptiveRoom(Room):
             self._has_met_end = self._room > self._base
         if claimed:
             self._groups = groups
-            size = sum([len(raw) for one in claimed if isinstance(raw := one.message.raw, str | bytes)])
+            size = sum([_payload_size(one.message) for one in claimed])
             self._mean_bytes = max(1.0, size / len(claimed), self._mean_bytes * SHRINK)
 
     def admit(self, claimed: list[Delivery]) -> list[Delivery]:
@@ -190,6 +191,12 @@ class AdaptiveRoom(Room):
 
     def on_late(self, count: int) -> None:
         self._room = max(self._base, self._room // 2)
+
+
+def _payload_size(message: Any) -> int:
+    if type(message) is Lease:
+        return event_size(message)
+    return len(message.raw) if isinstance(message.raw, str | bytes) else 0
 
 
 def make_room(subscription: Subscription, concurrency: int, visibility: float, limits: KnownLimits) -> Room:

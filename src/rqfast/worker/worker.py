@@ -41,7 +41,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 H = TypeVar("H", bound=Callable[..., HandlerResult | Awaitable[HandlerResult]])
 
 # These options belong to the queue, not to the connection.
-QUEUE_OPTIONS = ("queue", "encode", "decode")
+QUEUE_OPTIONS = ("queue", "encode", "decode", "compress")
 
 TRANSPORT_OPTIONS = frozenset(TransportOptions.__dataclass_fields__) | {*RQLITE_OPTIONS, *SQLITE_OPTIONS} | {
     "timeout", "connect_retries", "retry_delay",
@@ -241,7 +241,7 @@ class Worker(OldWorker):
 
     @property
     def queue_options(self) -> dict[str, Any]:
-        """The options of the queue: its name, `encode` and `decode`."""
+        """The options of the queue: its name, `encode`, `decode` and `compress`."""
         if isinstance(self._url_or_transport, AsyncTransport):
             return {name: getattr(self._url_or_transport._options, name) for name in QUEUE_OPTIONS}
         options = {name: value for name, value in self._options.items() if name in QUEUE_OPTIONS}

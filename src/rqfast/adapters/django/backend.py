@@ -24,6 +24,7 @@ from django.tasks.exceptions import TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 
 from ... import validation
+from ..._core import unpack_event
 from ...database_url import URL_VARIABLE, parse_database_url, sqlite_path
 from ...errors import InvalidMessage
 from ...messages import NOT_TRIED_AGAIN, FoundMessage
@@ -229,7 +230,7 @@ class RqfastBackend(BaseTaskBackend):
             queue = queue_of(self.connect_options.get("queue"), self.connect_options.get("prefix"))
             messages = table_names(queue)["messages"]
             for (event,) in connection.execute(waiting_task(messages), [result_id]).fetchall():
-                return self._result(json.loads(event))
+                return self._result(json.loads(unpack_event(event)))
         if (first := self._first_in_queue()) is not self:
             return first.get_result(result_id)  # An older version may have put it there.
         raise TaskResultDoesNotExist(result_id)

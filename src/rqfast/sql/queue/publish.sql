@@ -2,7 +2,8 @@
 -- of their groups.
 --
 -- If no message of a request has options, it needs only publish_plain and publish_groups. Else it sends those of the
--- others that its options need, in this order, after the statements of dedup.sql.
+-- others that its options need, in this order, after the statements of dedup.sql. large.sql has the forms for large
+-- events.
 
 -- fragment: first_seq
 -- The seq for the first row. Each row's own seq is this plus its position, which is `key` in json_each.

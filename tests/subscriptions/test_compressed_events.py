@@ -1,0 +1,110 @@
+"""Workers unpack compressed events, and lose none that they cannot unpack."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from dataclasses import dataclass
+
+import pytest
+
+import rqfast
+from tests.large_events import WITHOUT_ZSTD, ZSTD, order
+from tests.subscriptions.place import SECONDS, run
+from tests.subscriptions.table import DDL, ROLES
+
+pytest.importorskip(ZSTD)
+
+TEXT = json.dumps(order(1))
+
+
+@dataclass
+class Order:
+    number: int
+
+
+def publish(place, *groups):
+    with rqfast.connect(place.url, queue=place.queue, compress=True) as queue:
+        queue.publish_many([(group, TEXT.encode()) for group in groups])
+
+
+def test_each_kind_of_handler_gets_the_event(place):
+    publish(place, "plain", "typed", "bytes", "decode")
+    worker, got = place.worker(compress=True), {}
+
+    @worker.subscriber(group="plain")
+    async def plain(event, ctx):
+        got["plain"] = event, ctx.raw
+        return rqfast.Ack(publish=[("next", event)])
+
+    @worker.subscriber(group="typed")
+    def typed(event: Order):
+        got["typed"] = event
+
+    @worker.subscriber(group="bytes")
+    async def as_bytes(event: bytes):
+        got["bytes"] = event
+
+    @worker.subscriber(group="decode", decode=str)
+    async def decoded(event):
+        got["decode"] = event
+
+    run(worker.serve(burst=True))
+    assert got == {"plain": (order(1), TEXT), "typed": Order(1), "bytes": TEXT.encode(), "decode": TEXT}
+    assert place.sql(f"SELECT group_id,substr(event,1,5) FROM {place.table('messages')}") == [("next", "zstd:")]
+
+
+@pytest.mark.parametrize("dead_letter", [True, "failed"])
+def test_a_damaged_event_is_undecodable(place, dead_letter):
+    publish(place, *(f"g{n}" for n in range(40)))
+    place.execute(f"UPDATE {place.table('messages')} SET event=substr(event,1,99) WHERE seq%2")
+    worker, got = place.worker(), []
+
+    @worker.subscriber(prefix="g", max_attempts=3, dead_letter=dead_letter)
+    async def handle(event: bytes):
+        got.append(event)
+
+    run(worker.serve(burst=True))
+    assert got == [TEXT.encode()] * 20
+    assert place.sql(f"SELECT reason FROM {place.table('dead')}") == [("undecodable",)] * 20
+
+
+def test_rows_of_a_user_table_stay_plain():
+    with rqfast.connect(":memory:", compress=True) as queue:
+        database = rqfast.Database(queue)
+        database.execute(DDL.format(table="jobs"))
+        queue.publish_to(rqfast.Inbox.describe("jobs", **ROLES).group("a"), order(1))
+        [(payload,)] = database.query(f"SELECT {ROLES['payload']} FROM jobs")
+        assert json.loads(payload) == order(1)
+
+
+LACKS_ZSTD = """
+import pytest, rqfast
+url, name = sys.argv[1:]
+missing = lambda: pytest.raises(rqfast.ConfigError, match=r"rqfast\\[zstd\\]")
+with missing():
+    rqfast.connect(url, queue=name, compress=True)
+with rqfast.connect(url, queue=name) as queue:
+    with missing():
+        queue.peek("g")
+    lease = queue.claim()
+    with missing():
+        lease.event
+    queue.nack(lease, count=False)
+worker = rqfast.Worker(url, queue=name, visibility=600)
+worker.subscriber(max_attempts=1, dead_letter=True, on_undecodable=rqfast.Drop())(lambda event: None)
+worker.run(burst=True)
+"""
+
+
+def test_a_worker_without_zstd_leaves_the_message_to_others(embedded_place):
+    place = embedded_place
+    publish(place, "g")
+    command = [sys.executable, "-c", WITHOUT_ZSTD + LACKS_ZSTD, place.url, place.queue]
+    ran = subprocess.run(command, capture_output=True, text=True, timeout=SECONDS)
+    assert ran.returncode == 0 and "rqfast[zstd]" in ran.stderr, ran.stderr
+    with rqfast.connect(place.url, queue=place.queue) as queue:
+        queue.release("g")
+        lease = queue.claim()
+        assert (lease.attempts, lease.raw) == (1, TEXT)
