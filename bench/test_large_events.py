@@ -1,0 +1,63 @@
+"""`publish_many` of large events against an older commit. The goals are those against 60f7fc7."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import NamedTuple
+
+import pytest
+
+from .compare import Comparison
+from .launch import Program
+from .older import Older
+from .programs import orders
+from .servers import Server
+from .sizes import Sizes
+
+pytestmark = [pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
+ON_FILES_TOO = True
+
+NO_WORSE = 0.9
+
+
+class Case(NamedTuple):
+    """Events of `size` bytes, and the goals on one node and in a file. The older commit never compresses."""
+
+    title: str
+    messages: int
+    size: int
+    goals: tuple[float, float]
+    compress: bool = False
+    keys: bool = False
+
+
+CASES = {
+    "64KB": Case("64 KB events", 1000, 64 << 10, (1.3, 1.8)),
+    "4KB-compress": Case("4 KB events with `compress=True`", 15_000, 4 << 10, (2.2, 1), compress=True),
+    "4KB-plain": Case("4 KB events", 15_000, 4 << 10, (1, 1)),
+    "4KB-keys": Case("4 KB events with a key and a dedup id", 8000, 4 << 10, (1, 1), keys=True),
+    "1KB": Case("1 KB events", 40_000, 1200, (NO_WORSE, NO_WORSE)),
+    "small": Case("events of 200 bytes", 100_000, 200, (NO_WORSE, NO_WORSE)),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_large_events(comparison: Comparison, server: Server, sizes: Sizes, older: Older | None, name: str) -> None:
+    if older is None:
+        pytest.skip("needs --against")
+    case = CASES[name]
+
+    def program(**options: bool) -> Program:
+        load = {"size": case.size, "keys": case.keys}
+        return Program(orders.consume_after_publish_many, case.messages, load | options)
+
+    sides = {
+        "new": partial(program(compress=case.compress).run, server, sizes),
+        "older": partial(program().run, server, sizes, older.source),
+    }
+    with comparison.of(sides):
+        title = f"`publish_many` of {case.title}"
+        goal = {0: case.goals[1], 1: case.goals[0]}.get(server.nodes)
+        comparison.add("older", title, "new", "older", older.name, goal)
+        for figure in ("server CPU", "client CPU"):
+            comparison.add("older", title, "new", "older", older.name, figure=figure)
