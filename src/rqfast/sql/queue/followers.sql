@@ -97,7 +97,9 @@ FROM (
     UNION ALL
     SELECT seq,token,until,1 FROM {following} WHERE is_held AND {of_claim(token)}
 ) claimed
-CROSS JOIN {messages} m ON m.seq=claimed.seq
+-- With the seq alone, SQLite may scan the table if statistics are old.
+CROSS JOIN {messages} m INDEXED BY {m_head} ON m.seq=claimed.seq
+    AND (m.group_id,m.rank,m.due)=(SELECT group_id,rank,due FROM {messages} WHERE seq=claimed.seq)
 CROSS JOIN {groups} g INDEXED BY {g_key} ON g.group_id=m.group_id AND token GLOB '*+'||g.turn
 
 -- name: run_leases
