@@ -31,6 +31,7 @@ from .plans import (
     RARE_EXTRAS,
     RARE_SETTLEMENTS,
     SETTLEMENTS,
+    SHARES,
     SOME,
     TIMING,
     VISIBILITIES,
@@ -87,6 +88,10 @@ class Habits:
         self.single = 0.0
         # The share of requests that use the stored procedures if they can.
         self.stored = 0.0
+        # The share of runs that workers claim, and how often the followers of a group get leases. With their own dice.
+        self.run_dice = random.Random(f"runs {seed}")
+        self.workers = self.run_dice.choice((0.0, 0.5, 0.9))
+        self.leasing = self.run_dice.choice((0.0, 0.0, 0.5))
 
 
 def drive(statements: Statements, queue: str | None, seed: int, steps: int, **habits: object) -> Counter[str]:
@@ -127,6 +132,8 @@ def step(world: World, habits: Habits) -> None:
         _meddle(world, habits)
     if habits.dice.random() < habits.timing:
         _time(world, habits)
+    if habits.run_dice.random() < habits.leasing:
+        world.lease_followers(habits.run_dice.choice(habits.groups))
     world.check()
     some = choose.choice((EVERY, *SOME)) if habits.some else EVERY
     world.look(choose.choice(habits.min_priorities), choose.choice(PAUSES), some)
@@ -240,7 +247,7 @@ def _done(habits: Habits) -> Done | Bound | Save:
 
 def _take(habits: Habits) -> Take:
     choose = habits.choose
-    return Take(
+    take = Take(
         choose.choice(LIMITS),
         choose.choice(habits.visibilities),
         choose.choice(habits.min_priorities),
@@ -249,3 +256,7 @@ def _take(habits: Habits) -> Take:
         choose.random() < habits.runs,
         choose.choice(SOME) if habits.some and choose.random() < habits.some else EVERY,
     )
+    if not take.run or habits.run_dice.random() >= habits.workers:
+        return take
+    limit, runs, depth = habits.run_dice.choice(SHARES)
+    return replace(take, limit=limit, runs=runs, depth=depth)

@@ -17,7 +17,7 @@ from unittest.mock import patch
 
 import orjson
 
-from rqfast import LeaseLost, OutcomeUnknown, Unavailable
+from rqfast import Lease, LeaseLost, OutcomeUnknown, Unavailable
 from rqfast._core import Batch, Claim, Reply, ReplySummary
 from rqfast.backends.rqlite.backend import RqliteBackend
 from rqfast.backends.rqlite.replies import HttpReply
@@ -34,6 +34,10 @@ OWN_STATEMENTS = (
     "INSERT INTO notes SELECT iif(open,?,NULL) FROM shop",
     "INSERT INTO notes SELECT NULL WHERE ?>0",
     "INSERT INTO notes VALUES(?)",
+)
+MESSAGES = (
+    "SELECT seq,m.group_id,event,iif(is_held,token,locked_by) FROM messages m LEFT JOIN rqfast_following USING(seq) "
+    "ORDER BY seq"
 )
 
 
@@ -195,11 +199,12 @@ class Client:
             call: Any = queue.publish(rnd.choice("abcdef"), event, with_statements=own)
             await world.check(call, event, may_fail=bool(own))
             await asyncio.sleep(rnd.expovariate(world.pace))
+            if world.runs and rnd.random() < world.runs:
+                await self._work_on_run()
+                continue
             claim = queue.claim_many(visibility=rnd.choice((5, 60)), limit=rnd.choice((1, 3)))
             for lease in await world.check(claim) or ():
-                assert lease.token == world.tokens.get(lease.seq) or not lease.remaining(), "a lease is invalid"
-                assert (lease.seq, lease.token) not in world.leases, "two callers got one lease"
-                world.leases.add((lease.seq, lease.token))
+                world.check_lease(lease)
                 await asyncio.sleep(rnd.choice((0, 0, 0, 0, 0, 0, 0, 8)))
                 if rnd.random() < 0.3:
                     calls = [client.queue.ack(lease) for client in rnd.sample(world.clients, 2)]
@@ -209,6 +214,25 @@ class Client:
                 own = self._statements()
                 call = queue.ack(lease, with_statements=own) if rnd.random() < 0.7 else queue.dead_letter(lease, "bad")
                 await world.check(call, (lease.seq, lease.token), may_fail=bool(own))
+
+    async def _work_on_run(self) -> None:
+        """Claim a run. Acknowledge it whole, or in two parts."""
+        world, rnd, queue = self.world, self.world.rnd, self.queue
+        run = await world.check(queue.claim_run(visibility=rnd.choice((5, 60)), limit=rnd.choice((2, 5)))) or []
+        for lease in run:
+            world.check_lease(lease)
+        world.counts["long run"] += len(run) > 1
+        await asyncio.sleep(rnd.choice((0, 0, 0, 0, 0, 0, 0, 8)))
+        cut = rnd.choice((0, 0, 1, 2))
+        for part in (run[:cut], run[cut:]):
+            # An ack is out of order if an earlier one has failed.
+            acks = [
+                world.check(queue.ack(lease), (lease.seq, lease.token), may_fail=lease is not run[0]) for lease in part
+            ]
+            await asyncio.gather(*acks)
+        done = [(lease.seq, lease.token) in world.applied for lease in run]
+        assert done == sorted(done, reverse=True), "an ack of a run has overtaken another one"
+        world.counts["whole run"] += len(run) > 1 and all(done)
 
 
 class World:
@@ -223,6 +247,8 @@ class World:
         self.trouble, self.faults = self.rnd.choice((0.05, 0.4)), self.rnd.choices(FAULTS, k=2)
         self.callers, self.pace, self.timeouts = self.rnd.choice((1, 3)), self.rnd.choice((0.5, 20)), (2, 2, 10)
         self.own, self.guarded, self.crowd = OWN_STATEMENTS, 0.3, self.rnd.choice((4, 12))
+        # The share of claims that take a run.
+        self.runs = 0.0
         vars(self).update(habits)
         self.counts, self.is_calm = Counter[str](), False
         self.tasks: set[asyncio.Task[Any]] = set()
@@ -276,7 +302,7 @@ class World:
             return orjson.dumps({"results": [*results, {"error": str(error)}]})
         self.db.execute("COMMIT")
         before, self.tokens = self.tokens, {}
-        for seq, group, event, token in self.db.execute("SELECT seq,group_id,event,locked_by FROM messages"):
+        for seq, group, event, token in self.db.execute(MESSAGES):
             self.tokens[seq] = token
             if seq not in before:
                 client = int(event) // 1000, group
@@ -291,6 +317,12 @@ class World:
         assert effect not in self.applied, f"{effect} was applied twice"
         assert effect not in self.denied, f"{effect} was applied, but its caller got an error"
         self.applied[effect] = seq
+
+    def check_lease(self, lease: Lease[Any]) -> None:
+        """Check that the database has this lease, and that no other caller got it."""
+        assert lease.token == self.tokens.get(lease.seq) or not lease.remaining(), "a lease is invalid"
+        assert (lease.seq, lease.token) not in self.leases, "two callers got one lease"
+        self.leases.add((lease.seq, lease.token))
 
     async def check(self, call: Awaitable[Any], *effects: Any, may_fail: bool = False) -> Any:
         """Compare the result of a call with what was applied. Return None if it failed."""

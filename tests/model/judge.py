@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -106,6 +107,7 @@ class Judge(Tables):
         defers = any(call.op == DEFER for call in request.others)
         self.oracle.begin(now, claims=bool(request.claims), defers=defers)
         verdicts = self.oracle.settle([_settlement(call) for call in request.acks])
+        self._count_run_acks(request.acks, verdicts)
         verdicts += self.oracle.settle([_settlement(call) for call in request.others])
         needed, settlements = client.needed(batch), [*request.acks, *request.others]
         for call, verdict in zip(settlements, verdicts, strict=True):
@@ -123,9 +125,9 @@ class Judge(Tables):
         )
         leads = [id(lead) for lead in client.leads(batch)]
         self.written += [self._writes[lead][1] for lead in leads if lead in self._writes]
-        names = [name for name in program.names if name.startswith(READS)]
+        names = [name for name in program.names if name.startswith(READS) and name != "run_claim_leases"]
         named = zip(names, replies[0].claimed, strict=True)
-        reads = [sorted(rows, key=_place if name == "run_claim" else None) for name, rows in named]
+        reads = [sorted(rows, key=place_in_runs if name == "run_claim" else None) for name, rows in named]
         for place, (block, rows) in enumerate(zip(request.blocks, reads, strict=True)):
             self._compare_block(block, rows, _token(client, lane, place, block))
         for call, result in [self._saves[lead] for lead in leads if lead in self._saves]:
@@ -242,36 +244,42 @@ class Judge(Tables):
         """Check that a claim returns min(k, claimable) groups, each with its head, smallest turn first."""
         visibility, min_priority, is_run, only = block_of(block[0])
         if is_run:
-            self._compare_run(block[0], rows, token)
+            self._compare_runs(block[0], rows, token)
             return
         wanted = sum(claim.limit for claim in block)
         may = self._claimable(min_priority, only)
         self.counts["claim of some"] += only is not None and bool(may)
         got = [row[1] for row in rows]
+        self._check_choice(got, may, wanted)
+        self.oracle.hand_out(token, visibility, got)
+        taken = (message for message in self.oracle.messages.values() if message.holder == token)
+        assert rows == self._claimed(sorted(taken, key=lambda message: message.seq))
+
+    def _check_choice(self, got: list[str], may: list[str], wanted: int) -> None:
+        """Check that a claim took as many groups as it could, and those with the smallest turns."""
         assert len(set(got)) == len(got), f"one group twice: {got}"
         assert set(got) <= set(may), f"handed out {got}, claimable are {may}"
         assert len(got) == min(wanted, len(may)), f"handed out {got} of {may}, {wanted} were wanted"
         turns = {group: self.oracle.groups[group].turn for group in may}
         left = [turns[group] for group in may if group not in got]
         assert not got or not left or max(turns[group] for group in got) <= min(left), f"{got} out of turn: {turns}"
-        self.oracle.hand_out(token, visibility, got)
-        taken = (message for message in self.oracle.messages.values() if message.holder == token)
-        assert rows == self._claimed(sorted(taken, key=lambda message: message.seq))
 
-    def _compare_run(self, claim: Claim, rows: list[Row], token: str) -> None:
-        """Check that a run is the beginning of the group with the smallest turn, in order."""
-        may = self._claimable(claim.min_priority, claim.group_filter)
-        if not may:
-            assert rows == []
-            return
-        group = rows[0][1] if rows else min(may)
-        assert group in may, f"a run of {group!r}, claimable are {may}"
-        turns = {name: self.oracle.groups[name].turn for name in may}
-        assert turns[group] == min(turns.values()), f"{group!r} out of turn: {turns}"
-        run = self.oracle.hand_out_run(f"{token}+{self.oracle.turn}", claim.visibility, group, claim.limit)
-        assert rows == [[*row[:-1], message.due, row[-1]] for row, message in zip(self._claimed(run), run, strict=True)]
-        self.counts["run"] += 1
-        self.counts["long run"] += len(run) > 1
+    def _compare_runs(self, claim: Claim, rows: list[Row], token: str) -> None:
+        """Check that each run is the beginning of its group, in order, and has its share of the limit."""
+        got = list(dict.fromkeys(row[1] for row in rows))
+        self._check_choice(got, self._claimable(claim.min_priority, claim.group_filter), claim.runs or 1)
+        taken: list[Message] = []
+        for group in got:
+            head = f"{self.oracle.of(group)[0].seq}+" if claim.runs else ""
+            share = min(claim.depth, claim.limit // len(got))
+            own = f"{token}+{head}{self.oracle.turn}"
+            run = self.oracle.hand_out_run(own, claim.visibility, group, share, bool(claim.runs))
+            taken += run
+            self.counts["run"] += 1
+            self.counts["long run"] += len(run) > 1
+        # The last column but one only sorts the rows.
+        assert [[*row[:-2], row[-1]] for row in rows] == self._claimed(taken)
+        self.counts["many long runs"] += len(taken) > len(got) > 1
 
     def _claimable(self, min_priority: int, only: tuple[str, str] | None) -> list[str]:
         """Return the groups that a claim may take. The filter is a list or a range of names."""
@@ -375,6 +383,13 @@ class Judge(Tables):
             call.future = Answer()
             client.add(call)
 
+    def _count_run_acks(self, acks: list[Settlement], verdicts: list[str]) -> None:
+        """Count the runs with several accepted acks, just after the oracle has applied them."""
+        tokens = Counter(ack.lease.token for ack, verdict in zip(acks, verdicts, strict=True) if verdict == ACCEPTED)
+        held = {message.holder for message in self.oracle.messages.values()}
+        for token in tokens.keys() & self.oracle.runs:
+            self.counts["ack of a prefix" if token in held else "ack of a whole run"] += tokens[token] > 1
+
     def _count(self, request: Request, verdicts: list[str], seqs: list[int]) -> None:
         self.counts["requests"] += 1
         self.counts["publish"] += len(seqs)
@@ -413,9 +428,9 @@ def _leases(value: Any) -> list[Lease[Any]]:
     return value if isinstance(value, list) else [value]
 
 
-def _place(row: Row) -> Row:
-    """Return the sort key of a row in a run: rank, due time and seq."""
-    return [row[FIELDS.index("rank")], row[-2], row[0]]
+def place_in_runs(row: Row) -> Row:
+    """Return the sort key of a row in a run: group, rank, place or due time, and seq."""
+    return [row[1], row[FIELDS.index("rank")], row[-2], row[0]]
 
 
 def _story(request: Request, answers: list[Answer], reads: list[list[Row]]) -> str:

@@ -31,6 +31,7 @@ from .plans import (
     PLAIN_SETTLEMENTS,
     PRIORITIES,
     SETTLEMENTS,
+    SHARES,
     SOME,
     VISIBILITIES,
     WHICH,
@@ -84,6 +85,12 @@ claims = st.sampled_from(
         )
         for min_priority in MIN_PRIORITIES
         for limit in LIMITS
+        for visibility in VISIBILITIES
+    ]
+    + [
+        Take(limit, visibility, run=True, only=only, runs=runs, depth=depth)
+        for only in (EVERY, EVERY, *SOME)
+        for limit, runs, depth in SHARES
         for visibility in VISIBILITIES
     ]
 )

@@ -392,9 +392,14 @@ class Oracle:
             assert head is not None
             self._hold(group, token, visibility, [head])
 
-    def hand_out_run(self, token: str, visibility: float, group: str, limit: int) -> list[Message]:
-        """Lease the first messages of this group, up to the first that is not due. Return them."""
+    def hand_out_run(self, token: str, visibility: float, group: str, limit: int, is_workers: bool) -> list[Message]:
+        """Lease the first messages of this group, up to the first that is not due. Return them.
+
+        In the run of a worker, a message that was claimed before is alone.
+        """
         run = list(itertools.takewhile(lambda message: message.due <= self.time, self.of(group)))[:limit]
+        if is_workers:
+            run = list(itertools.takewhile(lambda message: not message.attempts, run)) or run[:1]
         self._hold(group, token, visibility, run)
         self.runs.add(token)
         return run
@@ -460,6 +465,11 @@ class Oracle:
         for message in self.of(group):
             if message.holder in self.runs and not message.held_at(self.time):
                 message.holder, message.held_until = None, 0.0
+
+    def free(self, seqs: Iterable[int]) -> None:
+        """End the leases of these messages. They keep their attempts."""
+        for seq in seqs:
+            self.messages[seq].holder, self.messages[seq].held_until = None, 0.0
 
     def plain_settle(self, seq: int, group: str, how: str, holder: str | None, until: float) -> None:
         """Settle by seq alone, as legacy workers do. Only live leases of rqfast are protected."""

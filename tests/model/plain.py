@@ -63,6 +63,9 @@ class PlainSide:
             program = statements.ack(lease)
         if world.oracle.is_held_by_rqfast(lease.seq):
             world.counts["plain settlement of a live lease"] += 1
+        elif how == "ack":
+            # The lease of the head was the only one that its followers had.
+            world.oracle.free(seq for seq in world.followers_of(lease.seq) if seq in world.oracle.messages)
         world.store.transaction(program)
         holder = PARKED if how == "park" else None
         world.oracle.plain_settle(lease.seq, lease.group_id, how, holder, world.now + argument)

@@ -12,6 +12,8 @@ DEDUP_IDS: Final = ("id-1", "id-2", "id-3")
 KEYS: Final = ("k-1", "k-2")
 VISIBILITIES: Final = (30.0, 5.0, 1.0)
 LIMITS: Final = (1, 1, 2, 10)
+# The (limit, runs, depth) of a worker's claim.
+SHARES: Final = ((10, 3, 10), (10, 2, 3), (5, 2, 5), (4, 6, 2), (6, 1, 4), (3, 2, 1))
 WORKERS: Final = ("w1", "w2")
 # How far a client's clock may be behind the others.
 BEHIND: Final = (0.0, 0.0, 0.0, 5.0, 3600.0)
@@ -105,7 +107,10 @@ class Save(Short):
 
 @dataclass(frozen=True, repr=False)
 class Take(Short):
-    """Claim messages or a run. `ack` is a lease to acknowledge in the same transaction, see `Done.lease`."""
+    """Claim messages or a run. `ack` is a lease to acknowledge in the same transaction, see `Done.lease`.
+
+    With `runs`, a worker claims the runs of that many groups. They share `limit`, with at most `depth` for each.
+    """
 
     limit: int = 1
     visibility: float = 30.0
@@ -114,6 +119,8 @@ class Take(Short):
     ack: int | None = None
     run: bool = False
     only: Only = EVERY
+    runs: int = 0
+    depth: int = 0
 
 
 @dataclass(frozen=True, repr=False)

@@ -14,7 +14,7 @@ from .oracle import PARKED, Group, Oracle
 from .plans import EVERY, Only
 from .stores import Store
 
-TABLES = ("messages", "groups", "state", "lane", "dedup", "dead", "schedules", "steps")
+TABLES = ("messages", "groups", "state", "lane", "dedup", "dead", "schedules", "steps", "followers")
 
 
 def only_of(only: Only) -> tuple[str, str] | None:
@@ -102,11 +102,9 @@ class Tables:
     def _tables(self) -> tuple[list[Row], list[list[Row]]]:
         """Return the reads and the expected rows. Those of the groups lack the last column."""
         oracle = self.oracle
-        holder = "locked_by,coalesce(lock_expiry,0)"
-        messages = f"seq,group_id,event,rank,due,headers,published_at,attempts,{holder},error,key,expires"
         letters = "seq,group_id,event,rank,due,headers,published_at,attempts,priority,reason,error,died_at"
         reads = [
-            self.whole(messages, "messages", "seq"),
+            self._messages(),
             self.whole("group_id,priority,turn,paused,ready_at", "groups", "group_id"),
             self.whole("id,seq,until", "dedup", "id"),
             self.whole("lane,n,at", "lane", "lane"),
@@ -134,6 +132,20 @@ class Tables:
         ]
         return reads, expected
 
+    def _messages(self) -> Row:
+        """Return the read of all messages. A follower has the attempt and the lease of its run."""
+        lease = "iif(is_held,token,locked_by),iif(is_held,until,coalesce(lock_expiry,0))"
+        columns = (
+            f"seq,m.group_id,event,rank,due,headers,published_at,attempts+(token NOTNULL),{lease},error,key,expires"
+        )
+        tables = f'"{self.names["messages"]}" m LEFT JOIN "{self.names["following"]}" USING(seq)'
+        return [f"SELECT {columns} FROM {tables} ORDER BY seq"]
+
+    def followers_of(self, head: int) -> list[int]:
+        """Return the seqs of the messages that depend on the lease of this head."""
+        runs = f'"{self.names["followers"]}" f,json_each(f.seqs)'
+        return [row[0] for row in self.store.read(f"SELECT value FROM {runs} WHERE head=?", head)]
+
     @property
     def own(self) -> str:
         """Return the name of a user table."""
@@ -154,7 +166,11 @@ class Tables:
         """Return the query for groups with two workers, at least one of them of rqfast."""
         where = f"locked_by<>'{PARKED}' AND lock_expiry>=?"
         more = "HAVING count(DISTINCT locked_by)>1 AND max(locked_by GLOB '~*')"
-        query = f'SELECT group_id,count(*) FROM "{self.names["messages"]}" WHERE {where} GROUP BY 1 {more}'
+        leases = (
+            f'SELECT group_id,locked_by,lock_expiry FROM "{self.names["messages"]}" '
+            f'UNION ALL SELECT group_id,token,until FROM "{self.names["following"]}" WHERE is_held'
+        )
+        query = f"SELECT group_id,count(*) FROM ({leases}) WHERE {where} GROUP BY 1 {more}"
         return [query, self.oracle.time]
 
 

@@ -34,15 +34,17 @@ FIRST_SEEDS = {
 
 
 @pytest.mark.timeout(max(120, 2 * RUNS))
-def test_callers_get_what_was_applied() -> None:
+@pytest.mark.parametrize("runs", [0.0, 0.6])
+def test_callers_get_what_was_applied(runs: float) -> None:
     statements, counts = Statements(None), Counter[str]()
     for seed in range(RUNS):
         try:
-            counts += simulate(seed, SECONDS, statements)
+            counts += simulate(seed, SECONDS, statements, runs=runs)
         except BaseException as error:
             error.add_note(f"in the run of seed {seed}")
             raise
     assert counts["completed"] > 50 * RUNS and counts["requests"] > counts["transactions"] + RUNS, counts
+    assert not runs or counts["whole run"] > RUNS, counts
 
 
 # -- mistakes that the model must find ----------------------------------------------------------------------------

@@ -5,12 +5,14 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable
+from itertools import groupby
 from typing import Any
 
 import pytest
 
 import rqfast
 from rqfast import Lease, LeaseLost
+from rqfast._core import Batcher, Claim, ResultSlot
 from rqfast.sql.loader import FILES
 from tests.contract.views import Clock
 from tests.selection import RUN_ALL
@@ -84,7 +86,10 @@ class Model:
 class History:
     """Random steps on a queue and its model."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, has_runs: bool = False) -> None:
+        self.has_runs = has_runs
+        # The messages behind the head of each run, by its token.
+        self.followers: dict[str, list[Lease[Any]]] = {}
         self.choose = random.Random(seed)
         self.clock = Clock()
         self.queue: rqfast.Transport[Any] = rqfast.SqliteTransport(":memory:", clock=self.clock)
@@ -96,6 +101,8 @@ class History:
             self.publish, self.publish, self.claim, self.claim, self.claim_many, self.settle, self.settle, self.settle,
             self.wait, self.pause, self.limit,
         ]  # fmt: skip
+        if self.has_runs:
+            steps += [self.publish, self.claim_run, self.claim_runs]
         with self.queue:
             for _ in range(STEPS):
                 self.choose.choice(steps)()
@@ -116,6 +123,37 @@ class History:
     def claim_many(self) -> None:
         for lease in self.queue.claim_many("w", 30.0, limit=self.choose.choice((2, 10))):
             self.model.claim(lease, 30.0)
+
+    def claim_run(self) -> None:
+        run = self.queue.claim_run("w", 5.0, limit=3)
+        assert run or not self.model.claimable(), f"no run was claimed, allowed are {self.model.claimable()}"
+        self._took_runs(run, 5.0)
+
+    def claim_runs(self) -> None:
+        """Claim the runs of several groups, as a worker does."""
+        inside: Any = self.queue
+        claim = Claim("w", 30.0, 0, 9, True, True, runs=3, depth=3)
+        claim.future = ResultSlot()
+        batcher = Batcher(1, 100, 10_000)
+        batcher.add(claim)
+        batch, database = batcher.next_batch(0), inside._dispatcher._database
+        database.resolve(batch, database.run(batch))
+        self._took_runs(claim.future.leases(), 30.0)
+
+    def _took_runs(self, leases: list[Lease[Any]], visibility: float) -> None:
+        """Record each run as one claim."""
+        for _, (head, *followers) in groupby(leases, key=lambda lease: lease.group_id):
+            self.model.claim(head, visibility)
+            self.followers[head.token] = followers
+
+    def ack(self, lease: Lease[Any]) -> None:
+        """Acknowledge a message, or the whole run that begins with it."""
+        run = [lease, *self.followers.pop(lease.token, [])]
+        if len(run) == 1:
+            self.queue.ack(lease)
+        else:
+            assert not self.queue.ack_many(run)
+        self.model.depth[lease.group_id] -= len(run)
 
     def settle(self) -> None:
         if not self.model.leases:
@@ -138,8 +176,7 @@ class History:
         del self.model.leases[group]
         self.model.blocked[group] = now + 7.0 if how == "park" else 0.0
         if how == "ack":
-            self.queue.ack(lease)
-            self.model.depth[group] -= 1
+            self.ack(lease)
         elif how == "release":
             self.queue.release(group)
         else:
@@ -173,8 +210,7 @@ class History:
             self.claim()
             for group, lease in list(self.model.leases.items()):
                 if self.model.blocked[group] >= self.clock.now:
-                    self.queue.ack(lease)
-                    self.model.depth[group] -= 1
+                    self.ack(lease)
                     self.model.blocked[group] = 0.0
                     del self.model.leases[group]
         assert not +self.model.depth and self.queue.stats().messages == 0
@@ -182,8 +218,9 @@ class History:
 
 
 @pytest.mark.parametrize("seed", range(100 if RUN_ALL else 12))
-def test_no_limit_is_exceeded_and_no_group_waits_forever(seed: int) -> None:
-    History(seed).run()
+@pytest.mark.parametrize("has_runs", [False, True])
+def test_no_limit_is_exceeded_and_no_group_waits_forever(seed: int, has_runs: bool) -> None:
+    History(seed, has_runs).run()
 
 
 # Mistakes in the SQL as it is sent, with the tables in braces: old text, new text.

@@ -50,6 +50,10 @@ SEEN_AT_ALL = (
 SEEN_STEPS = (
     "step saved", "sleep", "dead", "redrive", "drop", "delete", "purge", "bundle refused", "reply lost", "crash",
 )  # fmt: skip
+SEEN_RUNS = (
+    "many long runs", "ack of a whole run", "ack of a prefix", "followers leased", "ack early", "ack lost",
+    "reply lost",
+)  # fmt: skip
 SEEN_BESIDE = (
     "leases", "long run", "ack", "ack lost", "plain publish", "plain claim", "plain claim of nothing", "plain ack",
     "plain nack", "plain park", "plain settlement of a live lease",
@@ -110,6 +114,11 @@ def test_longer_histories_with_old_workers_from_fixed_seeds() -> None:
 @pytest.mark.parametrize("queue", [None, "orders"])
 def test_longer_histories_from_fixed_seeds(queue: str | None) -> None:
     histories(queue, SEEN_AT_ALL)
+
+
+@pytest.mark.parametrize("plain", [0.0, 0.3])
+def test_longer_histories_of_runs_in_both_forms(plain: float) -> None:
+    histories(None, SEEN_RUNS, runs=0.9, workers=0.6, leasing=0.2, crowd=25, plain=plain)
 
 
 def test_longer_histories_of_single_calls_in_a_file() -> None:

@@ -439,17 +439,18 @@ TIMERS: dict[str, list[Edit]] = {
 # Mistakes in runs.
 ENDED = re.compile(r"g\.turn=j\.value->>\d")
 RUNS: dict[str, list[Edit]] = {
-    "a run takes what is not due": [Edit("run_claim", f"{T} BETWEEN latest AND e", "1")],
-    "a run goes on behind what is not due": [Edit("run_claim", re.compile(r"max\(due\) OVER \(.*?\)"), "due")],
-    "a run takes one message more": [Edit("run_claim", "LIMIT ?3", "LIMIT ?3+1")],
-    "a run ignores the rank": [Edit("run_claim", "rank,due,seq LIMIT", "due,seq LIMIT")],
+    "a run takes what is not due": [Edit("run_pick", "due>t OR ", "")],
+    "a run goes on behind what is not due": [Edit("run_pick", "ROWS UNBOUNDED PRECEDING) y", "ROWS CURRENT ROW) y")],
+    "a run takes one message more": [Edit("run_pick", "LIMIT min(", "LIMIT 1+min(")],
+    "a run ignores the rank": [Edit("run_pick", "rank,due,seq LIMIT", "due,seq LIMIT")],
     "a run costs no attempt": [Edit("run_claim", ", attempts=attempts+1", "")],
-    "a run takes what another claim of its request took": [Edit("stamped", LIVE, "")],
-    "a run takes a group that was served before": [
-        Edit("stamped", re.compile(r" AND g\.turn=.*"), ""),
+    "a run takes what another claim of its request took": [Edit("run_start", f" AND (lock_expiry<{T}) IS NOT 0", "")],
+    "a run takes a group that was served before": [Edit("run_start", re.compile(r" AND turn=\(.*?\)"), "")],
+    "a run lasts for ever": [Edit("run_claim", "token,until", "token,9e15")],
+    "a run does not say in what order it comes": [
+        Edit("run_claim", "FROM json_each(", "FROM (SELECT value FROM json_each("),
+        Edit("run_claim", "head=seq))", "head=seq)) ORDER BY value LIMIT 99)"),
     ],
-    "a run lasts for ever": [Edit("run_claim", "turn,t+?2", "turn,9e15")],
-    "a run does not say in what order it comes": [Edit("run_claim", '"rqfast_state"),due', '"rqfast_state"),0.0')],
     "acks of a run in any order": [Edit("run_ack_verdict", "2*(", "0*(")],
     "acks of a run, but for the one that is out of order": [
         Edit("run_ack_verdict", re.compile(r"0=min\(f\) OVER \(.*?\)"), "0=f"),
@@ -575,7 +576,10 @@ KEYED: dict[str, list[Edit]] = {
 AGAIN: dict[str, list[Edit]] = {
     "read again, a claim has more": [Edit("claim_read", "m.locked_by=?1", "m.locked_by>=?1")],
     "read again, a claim has nothing": [Edit("claim_read", "m.locked_by=?1", "m.locked_by=?1||'.'")],
-    "read again, a run has nothing": [Edit("run_read", "m.locked_by>?1", "m.locked_by>?1||'~'")],
+    "read again, a run has nothing": [Edit("run_read", "locked_by>?1", "locked_by>?1||'~'")],
+    "read again, a run has no followers": [Edit("run_read", "WHERE is_held", "WHERE 0")],
+    "read again, followers lack their attempt": [Edit("run_read", "until,1 FROM", "until,0 FROM")],
+    "read again, a run does not say in what order it comes": [Edit("run_read", "m.due,m.expires", "0.0,m.expires")],
     "read again, dedup ids have other seqs": [Edit("dedup_seqs_again", "SELECT d.seq", "SELECT d.seq+1")],
     "read again, no settlement is lost": [Edit("outcome_again", "json(lost_n)", "json('[]')")],
     "read again, no ack is lost": [Edit("outcome_again", "json(lost_a)", "json('[]')")],
@@ -605,12 +609,41 @@ SINGLE: dict[str, list[Edit]] = {
     ],
     "a single ack does not test the lease": [Edit("single_ack", "locked_by=?2", "?2=?2")],
 }
-MUTANTS = OLD | NEW | BESIDE | OPERATE | TIMERS | RUNS | AMONG | BOUND | KEYED | AGAIN | STEPS_SAVED | SINGLE
+# Mistakes with the messages behind the head of a run.
+HEAD_HOLDS = re.compile(r'\(SELECT locked_by FROM "messages" WHERE seq=\w+\.head\) IS \w+\.token')
+FOLLOWERS: dict[str, list[Edit]] = {
+    "followers stay when their group is claimed again": [Edit("followers_end", "WHERE ", "WHERE 0 AND ")],
+    "a claim ends the runs of other groups": [Edit("followers_end", "group_id=NEW", "group_id<>NEW")],
+    "followers lose their attempt": [Edit("followers_lease", "attempts+1", "attempts")],
+    "followers get no lease": [Edit("followers_lease", HEAD_HOLDS, "0")],
+    "followers keep a lease that their head has lost": [Edit("followers_lease", HEAD_HOLDS, "1")],
+    "the leases of followers last for ever": [Edit("followers_lease", "OLD.until", "9e15")],
+    "followers come back after their ack": [Edit("followers_lease", "WHERE (SELECT 1", "WHERE 1 OR (SELECT 1")],
+    "ordered acks are never lost": [Edit("run_ordered_verdict", "WHERE NOT EXISTS", "WHERE 0 AND NOT EXISTS")],
+    "ordered acks of followers are lost": [Edit("run_ordered_verdict", HEAD_HOLDS, "0")],
+    "ordered acks of leased followers are lost": [Edit("run_ordered_verdict", "m.locked_by=r.key", "0")],
+    "ordered acks do not test the token": [Edit("run_ordered_verdict", " AND m.locked_by=r.key", "")],
+    "ordered acks of a run that has ended": [Edit("run_ordered_verdict", "r.key GLOB '*+'||", "")],
+    "ordered acks hide other lost acks": [Edit("run_ordered_verdict", "json_each(lost_a)", "json_each('[]')")],
+    "lost ordered acks delete": [Edit("run_ordered_delete", "AND key NOT IN", "AND 1e6 NOT IN")],
+    "ordered acks leave the head": [Edit("run_ordered_delete", "value IS NOT NULL", "key>0")],
+    "a settlement does not lease the followers": [Edit("run_leases", "SELECT value", "SELECT value||'.'")],
+    "followers with a key get no lease": [Edit("run_claim_leases", "needs_leases OR ", "")],
+    "an operation on a group misses its followers": [Edit("operate_followers", "SELECT value", "SELECT value||'.'")],
+    "an operation on a message misses the followers": [Edit("operate_followers", "seq=?3", "seq=-?3")],
+    "each run of a worker gets the whole limit": [Edit("run_pick", "?4/count(*)", "?4+0*count(*)")],
+    "the runs of a worker ignore the depth": [Edit("run_pick", "min(?2,", "min(?2+99,")],
+    "the run of a worker has messages that were claimed before": [Edit("run_pick", "attempts*?3", "0*?3")],
+    "the runs of a worker have other tokens": [Edit("run_start", "h||'+'", "h||'0+'")],
+}
+MUTANTS = (
+    OLD | NEW | BESIDE | OPERATE | TIMERS | RUNS | AMONG | BOUND | KEYED | AGAIN | STEPS_SAVED | SINGLE | FOLLOWERS
+)
 
 # Habits for mistakes that most histories do not reach.
 CALM: Habits = {
     "behind": (0.0,), "dedup": 0.0, "meddling": 0.0, "fates": (ANSWERED,), "calls": (1, 2), "crowd": 25,
-    "bundles": 0.0, "some": 0.0, "keys": 0.0,
+    "bundles": 0.0, "some": 0.0, "keys": 0.0, "workers": 0.0, "leasing": 0.0,
 }  # fmt: skip
 ACKS: Habits = CALM | {"settlements": SETTLEMENTS[:1]}
 # A message that is not due is published ahead of one in work, whose lease then expires.
@@ -666,7 +699,12 @@ HABITS: dict[str, Habits] = {
     **dict.fromkeys(KEYED, CALM | {"keys": 0.7, "dedup": 0.3, "operating": 0.1, "pauses": (0.0, 1.0, 3.0)}),
     **dict.fromkeys(AGAIN, LOST),
     **dict.fromkeys(STEPS_SAVED, BURIED | {"saving": 0.5}),
-    "read again, a run has nothing": LOST | RUNNING | {"fates": (REPLY_LOST,)},
+    **{name: LOST | RUNNING | {"fates": (REPLY_LOST,)} for name in AGAIN if "a run" in name or "followers" in name},
+    **dict.fromkeys(FOLLOWERS, RUNNING | {"workers": 0.5, "visibilities": (1.0, 5.0)}),
+    **{name: RUNNING | {"workers": 0.9} for name in FOLLOWERS if "worker" in name},
+    **{name: RUNNING | {"operating": 0.2, "operations": OPERATIONS[7:13]} for name in FOLLOWERS if "operat" in name},
+    **{name: RUNNING | {"keys": 0.5, "operating": 0.1} for name in FOLLOWERS if "key" in name},
+    "followers keep a lease that their head has lost": PLAIN | RUNNING | {"keys": 0.3, "visibilities": (1.0,)},
     **dict.fromkeys(RUNS, RUNNING),
     **{name: EXTENDED for name in RUNS if "exten" in name},
     **{name: PUT_OFF for name in RUNS if "nack" in name or "parking" in name or "deferral" in name},

@@ -41,7 +41,7 @@ from rqfast.schedules import CATCH_UP, Rule, run_now
 from rqfast.sql import Statements, migrations
 
 from .clients import Answer, Client, Lane, NotApplied, Row
-from .judge import OPERATIONS, Judge
+from .judge import OPERATIONS, Judge, place_in_runs
 from .operations import AdminCall
 from .plain import PlainSide
 from .plans import ANSWERED, CRASHED, GIVEN_UP, KEYS, REPLY_LOST, TIMING, Bound, Done, Op, Plan, Pub, Save, Take
@@ -52,12 +52,20 @@ from .tables import only_of
 SPENT = 4
 # Seconds after which the results of a lost reply are read again.
 LATER = 12.0
+RUN_COLUMNS = 13
+
+
+def _in_order(rows: list[Row]) -> list[Row]:
+    """Sort claimed rows. Those of runs lose the column that sorts them, which is a due time if they were read again."""
+    if rows and len(rows[0]) == RUN_COLUMNS:
+        return [[*row[:-2], row[-1]] for row in sorted(rows, key=place_in_runs)]
+    return sorted(rows)
 
 
 def _results(one):
     """Return all that a reply says, except for the time and the hint."""
     # A claim may round the expiry of a message.
-    claimed = [[[*row[:-1], row[-1] and round(row[-1], 7)] for row in sorted(rows)] for rows in one.claimed]
+    claimed = [[[*row[:-1], row[-1] and round(row[-1], 7)] for row in _in_order(rows)] for rows in one.claimed]
     answer = one.answer and one.answer[:-1]
     return one.base, one.lost_acks, one.lost_others, one.known_seqs, claimed, answer
 
@@ -447,7 +455,17 @@ class World(Judge):
     def _claim(self, plan: Take) -> Claim:
         wants_list = plan.limit > 1 or plan.run
         only = only_of(plan.only)
-        claim = Claim(plan.worker, plan.visibility, plan.min_priority, plan.limit, wants_list, plan.run, only)
+        claim = Claim(
+            plan.worker,
+            plan.visibility,
+            plan.min_priority,
+            plan.limit,
+            wants_list,
+            plan.run,
+            only,
+            plan.runs,
+            plan.depth,
+        )
         lease = None if plan.ack is None else self._pick(plan.ack, keep=False)
         if lease is not None:
             settle = Settlement(lease, ACK)
@@ -473,9 +491,15 @@ class World(Judge):
         """Advance the clock."""
         self.now += seconds
 
+    def lease_followers(self, group: str) -> None:
+        """Give each message of the group's run its own lease, as the claim of a hub or of an older version does."""
+        delete = f'DELETE FROM "{self.names["followers"]}" WHERE group_id=? RETURNING head'
+        self.counts["followers leased"] += len(self.store.transaction([[delete, group]])[0])
+
     def expire_by_hand(self, group: str) -> None:
         """Let the messages of a group expire soon."""
         at = self.now + 2.5
+        self.lease_followers(group)
         self.store.transaction([
             [f'UPDATE "{self.names["messages"]}" SET expires=? WHERE group_id=?', at, group],
             [f'UPDATE "{self.names["state"]}" SET next_timer=min(ifnull(next_timer,?1),?1)', at],

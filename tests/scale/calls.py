@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import partial
@@ -12,6 +13,7 @@ import pytest
 from rqfast import Lease, LeaseLost, Message
 from rqfast._core import (
     ACK,
+    Batch,
     Batcher,
     Claim,
     Operation,
@@ -140,6 +142,37 @@ def claims_ahead(queue: Queue, counted: Counted) -> None:
         queue.purge(group)
 
 
+def runs(queue: Queue, counted: Counted) -> None:
+    """Claim runs like a worker. Acknowledge one whole, one in two parts, and lose the reply of the next claim."""
+    inside: Any = queue
+    database = inside._dispatcher._database
+    groups = ["b/runs/0", "b/runs/1"]
+    queue.publish_many((group, n) for group in groups for n in range(6))
+
+    def claim_runs() -> tuple[Claim, Batch]:
+        claim = Claim("w", VISIBILITY, 0, 8, True, True, ("list", json.dumps(groups)), runs=2, depth=3)
+        claim.future = ResultSlot()
+        batcher = Batcher(1, 100, 10_000)
+        batcher.add(claim)
+        return claim, batcher.next_batch(0)
+
+    claim, batch = claim_runs()
+    with counted("claim of runs"):
+        database.resolve(batch, database.run(batch))
+    leases = claim.future.leases()
+    with counted("ack of a whole run and a prefix"):
+        assert not queue.ack_many(leases[:4])
+    with counted("ack of the rest"):
+        assert not queue.ack_many(leases[4:])
+    request = database.request(claim_runs()[1], database.add_lane(), 1)
+    database.run_together([request])
+    with counted("lost reply"):
+        assert database.decide(request)
+    for group in groups:
+        queue.release(group)
+        queue.purge(group)
+
+
 def many_waiting_claims(queue: Queue, counted: Counted) -> None:
     """Only an async transport sends this."""
     inside: Any = queue
@@ -232,6 +265,7 @@ CALLS: dict[str, Calls] = {
     "publishes": publishes,
     "settlements": settlements,
     "unclaim": unclaim,
+    "runs": runs,
     "claims ahead": claims_ahead,
     "many waiting claims": many_waiting_claims,
     "stored procedures": stored_procedures,

@@ -464,14 +464,20 @@ def run_work(rows: int | None, count: int) -> dict[str, int]:
     turn = db.execute("SELECT turn FROM groups WHERE group_id='hot'").fetchone()[0]
 
     seqs = {str(seq): "hot" for seq in range(first, first + 20)}
+    in_order = str(list(map(int, seqs)))
 
     def listed(*more: object) -> str:
         return orjson.dumps([[seq, f"{token}{turn}", "hot", *more, turn] for seq in range(first, first + 20)]).decode()
 
     program: list[tuple[str, tuple[object, ...]]] = [
-        ("run_claim", (token, 30.0, 20)),
+        ("run_start", (token, 30.0, 0)),
+        ("run_pick", (token, 20, 0, 20, 1 << 20)),
+        ("run_claim", (token,)),
+        ("run_claim_leases", (token, 0)),
         ("run_read", (token,)),
-        ("ack_verdict", (str(list(map(int, seqs))), "lane", orjson.dumps({f"{token}{turn}": seqs}).decode())),
+        ("run_ordered_verdict", (in_order, "lane", f'{{"{token}{turn}":{in_order}}}')),
+        ("run_leases", (f'["{token}{turn}"]',)),
+        ("ack_verdict", (in_order, "lane", orjson.dumps({f"{token}{turn}": seqs}).decode())),
         ("run_acks", (listed(), "lane")),
         ("run_ack_verdict", (listed(), "lane")),
         ("settle_verdict", (listed(4, 5.0), "lane")),
@@ -482,6 +488,8 @@ def run_work(rows: int | None, count: int) -> dict[str, int]:
     taken = count_steps(db, [(name, statements.queue[name], parameters) for name, parameters in program])
     left = db.execute("SELECT count(*), sum(locked_by IS NOT NULL) FROM messages WHERE group_id='hot'").fetchone()
     assert left == (count, 1), "the run was claimed, and all but its first message given back"
+    taken |= count_steps(db, [("run_ordered_delete", statements.queue["run_ordered_delete"], (in_order, "lane"))])
+    assert db.execute("SELECT count(*) FROM messages WHERE group_id='hot'").fetchone() == (count - 20,)
     db.close()
     return taken
 

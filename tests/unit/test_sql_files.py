@@ -120,7 +120,7 @@ def test_each_fragment_and_row_is_used() -> None:
 def test_an_operation_lists_statements_that_exist() -> None:
     """The core skips those that a queue does not have, so it would not notice a wrong name."""
     statements = Statements(None)
-    assert statements.operations["release"] == ("release_count", "release", "operate_ready")
+    assert statements.operations["release"] == ("operate_followers", "release_count", "release", "operate_ready")
     for operation, names in statements.operations.items():
         assert names and set(names) <= set(statements.operate | statements.queue), operation
 
