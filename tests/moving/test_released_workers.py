@@ -261,3 +261,47 @@ def test_a_worker_claims_ahead_behind_a_hub_of_each_version(sources, version, tm
         assert worker.run(burst=True).acked == 250
     assert max(sizes.values()) <= 16_000_000
     assert not caplog.records
+
+
+@pytest.mark.parametrize("version", ["old", "new"])
+def test_a_run_is_settled_behind_a_hub_of_each_version(sources, version, tmp_path, monkeypatch):
+    url = str(tmp_path / "queue.db")
+    with rqfast.connect(url) as queue:
+        queue.publish_many(("g", n) for n in range(400))
+    with monkeypatch.context() as patch:
+        patch.syspath_prepend(sources[version])
+        hub = HubProcess(url)
+    with hub, rqfast.connect(url, hub=hub.address) as queue:
+        # The large claim bypasses the hub, and the small one does not.
+        for limit, first in ((300, 0), (10, 2)):
+            run = queue.claim_run(limit=limit)
+            assert [(one.event, one.attempts) for one in run] == [(first + n, 1) for n in range(limit)]
+            queue.ack(run[0])
+            queue.ack(run[1])
+            queue.nack(run[2], count=False)
+        assert queue.stats().messages == 396
+
+
+@pytest.mark.parametrize("call", ["claim_run", "claim_many"])
+def test_the_release_respects_a_run_and_counts_its_attempts(sources, tmp_path, call):
+    url = str(tmp_path / "queue.db")
+
+    def claim_with_the_release(now):
+        program = f"""
+import rqfast
+with rqfast.connect({url!r}, clock=lambda: {now}) as queue:
+    found = []
+    while leases := queue.{call}(limit=10):
+        found += [lease.attempts for lease in leases]
+        queue.ack_many(leases)
+print(found)
+"""
+        environment = os.environ | {"PYTHONPATH": str(sources["old"])}
+        return json.loads(subprocess.check_output([sys.executable, "-c", program], env=environment, cwd=tmp_path))
+
+    with rqfast.connect(url, clock=lambda: 1000.0) as queue:
+        queue.publish_many(("g", n) for n in range(5))
+        run = queue.claim_run(visibility=30, limit=4)
+        assert claim_with_the_release(1010.0) == []
+        assert claim_with_the_release(1040.0) == [2, 2, 2, 2, 1]
+        assert queue.ack_many(run) == run

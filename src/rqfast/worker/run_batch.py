@@ -23,7 +23,7 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 class RunBatch:
     """One batch of a subscription with `batch=` and `run=`.
 
-    If a call fails, its halves get a call each, one after the other. So only a message that fails alone uses an attempt.
+    If a call fails, its halves get a call each, in order. So only a message that fails alone uses an attempt.
     The head of a run stands for all its messages, unless each needs a context, an event or an outcome of its own.
     """
 

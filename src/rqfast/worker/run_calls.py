@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from .delivery import Delivery
 from .direct_calls import DirectCalls
 from .handler import HandlerRunner
-from .outcomes import is_plain_ack
+from .outcomes import ACK, is_plain_ack
 
 if TYPE_CHECKING:
     from .consumer import Consumer
@@ -71,7 +71,6 @@ class RunCalls:
     def add_directly(self, delivery: Delivery, notifies: bool = False) -> None:
         """See `Acks`."""
         self._acks.append(delivery)
-        self._last_ack = delivery
 
     async def _handle(self, waited: float) -> bool:
         """Handle the current message, and perhaps later ones. Return False if the rest went back or was lost."""
@@ -107,5 +106,13 @@ class RunCalls:
         self._save_acks()
 
     def _save_acks(self) -> None:
-        while self._acks:
-            self._settler.add(self._acks.popleft())
+        acks = [self._acks.popleft() for _ in range(len(self._acks))]
+        if acks[1:] and not self._consumer.events.has_hooks and all(one.outcome is ACK for one in acks):
+            # The first one stands for all, which saves time for each message.
+            acks[0].duration = sum([one.duration for one in acks]) / len(acks)
+            acks[0].rest = [one.message for one in acks[1:]]
+            self._consumer.active.difference_update(acks[1:])
+            del acks[1:]
+        for delivery in acks:
+            self._settler.add(delivery)
+            self._last_ack = delivery

@@ -199,11 +199,8 @@ class Settler:
         if error is not None and self._again:
             groups = {one.group_id for one in self._again}
             of = repr(self._again[0].group_id) if len(groups) == 1 else f"{len(groups)} groups"
-            what = (
-                f"outcomes of {len(self._again)} messages of {of}"
-                if self._again[1:]
-                else f"outcome of {self._again[0]}"
-            )
+            count = sum(one.size for one in self._again)
+            what = f"outcomes of {count} messages of {of}" if count > 1 else f"outcome of {self._again[0]}"
             log.warning("%s: could not save the %s, retrying: %s", self._name, what, error)
         return error
 
@@ -282,7 +279,11 @@ class Settler:
                 "%s: could not return %s to its group, its lease ends in %.1f s: %s",
                 self._name, delivery, delivery.message.remaining(), error,
             )  # fmt: skip
-        elif type(outcome) is BatchAck and outcome.is_watched:
+        else:
+            self._on_refused(delivery, outcome, error)
+
+    def _on_refused(self, delivery: Delivery, outcome: Outcome, error: BaseException) -> None:
+        if type(outcome) is BatchAck and outcome.is_watched:
             outcome.refusal, delivery.outcome = error, None
             self._wake(delivery)
         elif not isinstance(error, REFUSALS) and outcome.is_empty:

@@ -108,8 +108,8 @@ class MessageSource(Protocol):
     def ack_together(
         self, messages: list[Any], publish: Sequence[PublishItem], with_statements: Sequence[Sequence[Any]]
     ) -> Future[list[BaseException | None]]:
-        """Like `ack_all`, in one transaction with these messages and statements. If any result is an error, all failed."""
-        raise NotImplementedError  # `HandlerRunner` refuses this for a table.
+        """Like `ack_all`, in one transaction with these messages and statements. One error undoes it all."""
+        raise RqfastError("the rows of a table are settled in separate transactions")
 
     def nack(self, message: Any, delay: float, error: str | None, count: bool) -> Future[Any]:
         """Return a message to the head of its group. The group waits for `delay` seconds.
@@ -212,12 +212,7 @@ class QueueSource(MessageSource):
         return await self._claim(limit, self._min_priority, waits, is_ahead)
 
     async def _claim(self, limit: int, min_priority: int, waits: bool, is_ahead: bool) -> list[Lease[Any]]:
-        common = self._worker_id, self._visibility, min_priority
-        if self._runs is None:
-            claims = [Claim(*common, limit, True, False, self._groups)]
-        else:
-            sizes = self._runs.claims(limit)
-            claims = [Claim(*common, one.limit, True, True, self._groups, one.runs, one.depth) for one in sizes]
+        claims = self._claims(limit, min_priority)
         futures = [self._api.claim(claim, waits=waits, is_ahead=is_ahead) for claim in claims]
         waiting = self._waiting = list(claims) if waits else []
         if len(waiting) > 1:
@@ -244,6 +239,12 @@ class QueueSource(MessageSource):
         if failure is not None and not leases:
             raise failure
         return leases
+
+    def _claims(self, limit: int, min_priority: int) -> list[Claim]:
+        common = self._worker_id, self._visibility, min_priority
+        if self._runs is None:
+            return [Claim(*common, limit, True, False, self._groups)]
+        return [Claim(*common, one.limit, True, True, self._groups, *one[1:]) for one in self._runs.claims(limit)]
 
     def end_wait(self) -> None:
         self._end(self._waiting)
