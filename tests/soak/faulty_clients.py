@@ -91,6 +91,10 @@ class DropAck(FaultyTransport):
     def ack_many(self, leases: Sequence[Any]) -> Any:
         return self._transport.ack_many(leases[1:])
 
+    def claim_run(self, worker_id: str, visibility: float, _limit: int, **options: Any) -> Any:
+        # In a longer run, the queue itself would notice the missing ack and raise OutOfOrder.
+        return self._transport.claim_run(worker_id, visibility, 1, **options)
+
 
 class AckTwice(FaultyTransport):
     """Confirms acknowledgements although the lease was lost."""

@@ -14,6 +14,8 @@ from typing import Any
 import pytest
 
 import rqfast
+from rqfast.soak.events import has_zstd
+from rqfast.soak.journal import RUN_CLAIMS
 from rqfast.soak.plan import Plan, SoakError
 from rqfast.soak.run import run
 from tests.cli.command import call
@@ -87,8 +89,18 @@ def test_a_short_one_passes_on_the_dev_server(tmp_path: Path, dev_server: DevSer
 
 @pytest.mark.cluster
 def test_a_short_one_passes_on_one_node(tmp_path: Path, one_node: Cluster) -> None:
-    check_passed(soak(tmp_path, one_node.url, "--report", "report"), tmp_path)
-    assert one_node.query("SELECT name FROM sqlite_master WHERE name LIKE 'rqfast_soak%'") == []
+    check_passed(soak(tmp_path, one_node.url, "--report", "report", "--subscribers", "2"), tmp_path)
+    assert one_node.query("SELECT name FROM sqlite_master WHERE name LIKE '%soak%'") == []
+
+
+def test_four_subscribers_cover_runs_batches_and_compressed_events(tmp_path: Path) -> None:
+    # Bulk producers and few groups make the groups deep. With this seed, both subscribers of runs serve all of them.
+    load = ("--subscribers", "4", "--workers", "1", "--kill-every", "600", "--minutes", "0.15", "--seed", "9")
+    check_passed(soak(tmp_path, "q.db", "--report", "report", *load), tmp_path)
+    coverage = json.loads((tmp_path / "report" / "soak.json").read_bytes())["coverage"]
+    assert set(coverage["runs"]) == set(RUN_CLAIMS)
+    assert coverage["effects"] > 0 and coverage["batch_commits"] > 0
+    assert (coverage["compressed"] > 0) == has_zstd()
 
 
 def test_a_lease_of_a_killed_worker_is_taken_over_however_short_the_run(tmp_path: Path) -> None:

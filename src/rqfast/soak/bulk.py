@@ -16,6 +16,8 @@ from itertools import count
 from queue import SimpleQueue
 from typing import Any
 
+import orjson
+
 from ..errors import OutcomeUnknown, PublishIncomplete, Unavailable
 from ..messages import Message
 from ..transport.connect import connect, connect_async
@@ -97,7 +99,8 @@ class _Producer:
     def _item(self, series: str, number: int) -> Item:
         """Return a message. Two groups take turns, so that each request has messages of both."""
         group = (number // MAX_ROUND + number % 2) % self._groups
-        return Item(f"{series}#{number}", f"{self._name}/{group}", b"%d" % number)
+        name = f"{series}#{number}"
+        return Item(name, f"{self._name}/{group}", orjson.dumps({"id": name}))
 
     def _round(self) -> list[Item]:
         series = f"{self._journal.who}/{self._name}"

@@ -22,6 +22,9 @@ The bulk producers have four more (bulk_rules.py):
     incomplete  `index` and `unknown` of a PublishIncomplete are true
     resume      an import stores each row once and in order
 
+A run counts as one lease of its group. The rows that handlers commit with their acks are checked by the rules lost,
+twice, again and order (effects.py).
+
 The checker never guesses. A call with an unknown result may have been applied or not. Two concurrent calls may have
 been applied in either order.
 """
@@ -34,6 +37,7 @@ from dataclasses import dataclass, field
 from itertools import accumulate
 
 from .bulk_rules import bulk_violations
+from .effects import effect_violations
 from .journal import DONE, LOST, REFUSED, SECOND, UNKNOWN, Call
 from .order import misnumbered, order_violations, unordered_publishes
 from .plan import LIMITED_PREFIX, MAX_RATE, RUNNING_LIMITS
@@ -103,7 +107,7 @@ def check(
     for one in starved_groups(history, RUNNING_LIMITS if has_limit else (), timeout + LATE_REQUEST):
         text = f"group {one.lease.held.group} was ready for {one.turns:,} turns, allowed are {one.allowed:,}"
         checker.result.add("progress", text, one.first, one.lease.call)
-    for rule, text, calls in bulk_violations(history):
+    for rule, text, calls in (*bulk_violations(history), *effect_violations(history)):
         checker.result.add(rule, text, *calls)
     return checker.result
 
@@ -220,7 +224,7 @@ class _Checker:
         for lease in sorted(leases, key=lambda lease: lease.since):
             end = lease.live_until(self._tolerance)
             overlap = min(until, end) - lease.since
-            if holder is not None and overlap > 0:
+            if holder is not None and overlap > 0 and not lease.shares_run(holder):
                 text = f"group {group}: messages {holder.held.seq} and {lease.held.seq} were both leased"
                 self._add("two", f"{text} for {overlap / SECOND:.3f} s", holder.call, lease.call)
             if end > until:
@@ -255,7 +259,9 @@ class _Checker:
         """Check the number of groups that certainly ran at once."""
         running: dict[str, tuple[int, Call]] = {}
         for lease in self._leases_under(prefix):
-            running[lease.held.group] = lease.live_until(self._tolerance), lease.call
+            if lease.place:
+                continue
+            running[lease.held.group] = max(one.live_until(self._tolerance) for one in lease.run or [lease]), lease.call
             if len(running) > most:
                 running = {group: one for group, one in running.items() if one[0] > lease.since}
             if len(running) > most and lease.held.group in running:
@@ -386,6 +392,8 @@ class _AttemptCounter:
         possible = [attempts]
         for one in before.settlements:
             if one.kind == "unclaim" and one.may_be_applied:
+                if one.is_implied and one.result == DONE and attempts in possible:
+                    possible.remove(attempts)
                 possible.append(attempts - 1)
             elif one.kind == "dead_letter" and one.may_be_applied:
                 if one.result == DONE and attempts in possible:

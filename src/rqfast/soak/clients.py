@@ -26,9 +26,11 @@ from ..worker.context import Context
 from ..worker.outcomes import Ack, Dead, Outcome, Retry, RetryAfter
 from ..worker.worker import Worker as SubscriptionWorker
 from .bulk import run_bulk_producers
+from .effects import EffectTable
+from .events import has_zstd, order_lines
 from .faults import SkewedClock
 from .forks import Forks
-from .journal import DONE, LOST, REFUSED, Journal, RunFolder
+from .journal import DONE, LOST, REFUSED, WORKER_BATCH, WORKER_RUN, Journal, RunFolder
 from .plan import CLAIM_PREFIXES, DEFAULT_SUBSCRIBER_PREFIXES, LIMITED_PREFIX, LIMITED_SHARE, SUBSCRIBER_PREFIXES, Plan
 from .recorder import Item, RecordedTransport, Recorder
 
@@ -49,6 +51,17 @@ MAX_LATE = 8
 CHILD_PUBLISHES = 5
 OUTCOME_WEIGHTS = {"ack": 930, "retry": 20, "park": 12, "later": 15, "raise": 12, "dead": 6, "long": 5}
 """How often a subscriber's handler picks each outcome."""
+BATCH_WEIGHTS = {"commit": 70, "ack": 10, "each": 14, "raise": 5, "long": 1}
+"""How often a handler of batches commits effects, only acknowledges, picks an outcome for each message, and so on."""
+RUN_WEIGHTS = {"ack": 60, "nack": 8, "park": 8, "defer": 8, "dead_letter": 6, "extend": 8, "lapse": 2}
+"""How often a worker acknowledges a whole run, or only its first part and does something else with the next message."""
+RUN_SHARE = 0.2
+"""The share of a worker's claims that are a `claim_run`."""
+EFFECT_SHARE = 0.2
+"""The share of acks with an effect, for a subscriber with `run=` alone."""
+LARGE_SHARE = 0.1
+"""The share of a publisher's events that have some kilobytes."""
+MAX_RUN = 50
 
 T = TypeVar("T")
 Leases = Sequence[Lease[Any]]
@@ -70,6 +83,15 @@ class Job:
     @property
     def publishes(self) -> bool:
         return self.who.startswith(("p", "b"))
+
+    @property
+    def number(self) -> int:
+        """Its number among the processes of its kind. A replacement and a child have the same one."""
+        return int(self.who[1:].partition("-")[0])
+
+    @property
+    def compresses(self) -> bool:
+        return self.who.startswith("p") and self.number % 2 == 0 and has_zstd()
 
     @property
     def stop_signal(self) -> str:
@@ -102,9 +124,11 @@ def run_client(job: Job) -> None:
 
 def _run_blocking(job: Job, journal: Journal, folder: RunFolder) -> None:
     plan = job.plan
+    options = transport_options(plan.url, plan.timeout)
+    options["compress"] = job.compresses
     while not folder.has_signal(job.stop_signal):
         try:
-            transport = connect(plan.url, queue=plan.queue, create=False, **transport_options(plan.url, plan.timeout))
+            transport = connect(plan.url, queue=plan.queue, create=False, **options)
         except (Unavailable, OutcomeUnknown):
             time.sleep(RETRY_SECONDS)
             continue
@@ -140,6 +164,7 @@ class Publisher(_Client):
         super().__init__(job)
         self._recorder = recorder
         self._ids = count(1)
+        self._compresses = job.compresses
         limited = [group.startswith(LIMITED_PREFIX) for group in job.groups]
         weight = LIMITED_SHARE / max(LIMITED_SHARE, sum(limited) * job.plan.publishers)
         self._weights = list(accumulate(weight if is_limited else 1.0 for is_limited in limited))
@@ -159,9 +184,11 @@ class Publisher(_Client):
 
     def _item(self) -> Item:
         name = f"{self._job.who}#{next(self._ids)}"
-        event = orjson.dumps({"text": "x" * self._random.randrange(64)})
+        is_large = self._random.random() < LARGE_SHARE
+        content = {"lines": order_lines(self._random)} if is_large else {"text": "x" * self._random.randrange(64)}
         delay = round(self._random.uniform(0.02, 0.4), 3) if self._random.random() < 0.05 else 0.0
-        return Item(name, self._random.choices(self._job.groups, cum_weights=self._weights)[0], event, delay)
+        [group] = self._random.choices(self._job.groups, cum_weights=self._weights)
+        return Item(name, group, orjson.dumps({"id": name, **content}), delay, is_large and self._compresses)
 
     def _publish(self, items: Sequence[Item], *, is_batch: bool) -> None:
         """Publish messages. Retry those that were not applied, and those that a dedup id makes safe to retry."""
@@ -240,11 +267,14 @@ class Worker(_Client):
         while not self._folder.has_signal("stop"):
             draining = self._folder.has_signal("drain")
             self._settle_late(settle_all=draining)
-            leases = self._claim(draining=draining)
+            is_run = not draining and self._random.random() < RUN_SHARE
+            leases = self._claim(draining=draining, is_run=is_run)
             while leases and self._folder.has_signal("hold"):
                 time.sleep(POLL_SECONDS)
             if draining:
                 self._ack_later(leases)
+            elif is_run and leases:
+                self._work_run(leases)
             else:
                 self._work(leases)
             if self._dead and (draining or self._random.random() < 0.1):
@@ -252,7 +282,7 @@ class Worker(_Client):
                 self._dead = []
         self._ack_done()
 
-    def _claim(self, *, draining: bool) -> Leases:
+    def _claim(self, *, draining: bool, is_run: bool) -> Leases:
         """Claim messages, and acknowledge the finished ones in the same transaction or before it."""
         visibility = self._plan.visibility
         if not draining and self._random.random() < 0.1:
@@ -262,11 +292,11 @@ class Worker(_Client):
         done = list(self._done.values())
         self._done.clear()
         prefix = "" if draining else self._choose(CLAIM_PREFIXES)
-        if len(done) <= 1 and self._random.random() < 0.3:
+        if not is_run and len(done) <= 1 and self._random.random() < 0.3:
             result, leases = self._recorder.claim(visibility, done[0] if done else None, prefix)
         else:
             limit = max(1, round(self._choose(CLAIM_SIZES) * self._plan.batch))
-            result, leases = self._recorder.claim_many(visibility, limit, done, prefix)
+            result, leases = self._recorder.claim_many(visibility, limit, done, prefix, is_run=is_run)
         if result == LOST and len(done) > 1:
             self._recorder.settle("ack_many", done)
         elif result not in (DONE, LOST):
@@ -285,6 +315,26 @@ class Worker(_Client):
                 settle(rest[:size])
                 rest = rest[size:]
         self._ack_later(rest)
+
+    def _work_run(self, run: Leases) -> None:
+        """Settle a run in order. After a failed call, let the rest lapse, because its acks could skip a message."""
+        action = self._choose(RUN_WEIGHTS)
+        if action == "ack":
+            self._ack_later(run)
+            return
+        at = self._random.randrange(len(run))
+        if at and self._recorder.settle("ack_many", run[:at]) != DONE:
+            return
+        settle = self._recorder.settle
+        if action == "dead_letter":
+            self._dead.append(run[at].seq)
+            if settle("dead_letter", [run[at]], "at random") == DONE:
+                self._ack_later(run[at + 1 :])
+        elif action == "extend":
+            settle("extend", [run[-1]], self._plan.visibility)
+            self._ack_later(run[at:])
+        elif action != "lapse":
+            settle("defer" if action == "defer" else "nack", [run[at]], 0 if action == "nack" else self._up_to(0.3))
 
     def _settle_each(self, method: str, leases: Leases, *arguments: Any) -> None:
         """Settle the first lease alone, and the other ones in one call."""
@@ -339,9 +389,18 @@ class InjectedError(Exception):
 
 
 class Subscriber(_Client):
-    """Runs a `Worker` that subscribes to all groups or to a prefix, until the signal "stop"."""
+    """Runs a `Worker` that subscribes to all groups or to a prefix, until the signal "stop".
 
-    _draining = False
+    Of six subscribers, the second has `batch=` and `run=`, and the fourth has `run=`.
+    """
+
+    def __init__(self, job: Job) -> None:
+        super().__init__(job)
+        self._claim_name = {2: WORKER_BATCH, 4: WORKER_RUN}.get(job.number % 6, "claim_many")
+        self._effects = EffectTable(job.plan)
+        self._draining = False
+        # The names of the messages that fail each call until they are alone in it.
+        self._failing: set[str] = set()
 
     async def run(self, journal: Journal) -> None:
         transport = await self._open()
@@ -350,14 +409,22 @@ class Subscriber(_Client):
         async with transport:
             journal.write({"event": "ready"})
             name = self._job.who
-            has_defaults = int(name.removeprefix("s").partition("-")[0]) % 3 == 0
+            has_defaults = self._job.number % 3 == 0
             prefix = self._choose(DEFAULT_SUBSCRIBER_PREFIXES if has_defaults else SUBSCRIBER_PREFIXES)
-            RecordedTransport(transport, journal, prefix)
+            RecordedTransport(transport, journal, prefix, self._claim_name)
             plan = self._plan
             worker = SubscriptionWorker(transport, name=name, visibility=plan.visibility)
             if not has_defaults:
                 worker.concurrency = max(1, min(plan.batch // 2, plan.groups // 8))  # Leave most groups to the workers.
-            worker.subscriber(prefix=prefix or None)(self._handle)
+            if self._claim_name == WORKER_BATCH:
+                worker.concurrency = 2
+                batch = max(2, plan.batch // 4)
+                worker.subscriber(prefix=prefix or None, batch=batch, run=min(batch, MAX_RUN))(self._handle_batch)
+            elif self._claim_name == WORKER_RUN:
+                worker.concurrency = min(worker.concurrency or 1, 8)
+                worker.subscriber(prefix=prefix or None, run=MAX_RUN)(self._handle)
+            else:
+                worker.subscriber(prefix=prefix or None)(self._handle)
             serving = asyncio.ensure_future(worker.serve())
             forks = Forks(plan.fork_every)
             # Wait before looking for the signal, because `stop` has no effect before the worker runs.
@@ -391,8 +458,34 @@ class Subscriber(_Client):
         if outcome == "raise":
             raise InjectedError(f"message {ctx.id}")
         if outcome == "long":
-            # This takes about as long as the lease, so the worker must extend it.
-            await asyncio.sleep(self._plan.visibility * self._random.uniform(0.6, 1.3))
+            await self._take_long()
+        if outcome == "ack" and self._claim_name == WORKER_RUN and self._random.random() < EFFECT_SHARE:
+            return self._commit([event])
+        return self._outcome(outcome)
+
+    async def _handle_batch(self, events: list[Any]) -> Outcome | list[Outcome]:
+        action = "commit" if self._draining else self._choose(BATCH_WEIGHTS)
+        names = [event["id"] for event in events if event is not None]
+        if action == "raise" and names and self._failing.isdisjoint(names):
+            self._failing.add(self._random.choice(names))
+        if failing := self._failing.intersection(names):
+            if len(events) == 1:
+                self._failing -= failing
+            raise InjectedError(f"message {min(failing)}")
+        if action == "each":
+            return [self._outcome(self._choose(OUTCOME_WEIGHTS)) for _ in events]
+        if action == "long":
+            await self._take_long()
+        return Ack() if action == "ack" else self._commit(events)
+
+    async def _take_long(self) -> None:
+        """Take about as long as the lease, so that the worker must extend it."""
+        await asyncio.sleep(self._plan.visibility * self._random.uniform(0.6, 1.3))
+
+    def _commit(self, events: list[Any]) -> Ack:
+        return Ack(with_statements=[self._effects.insert(events)])
+
+    def _outcome(self, outcome: str) -> Outcome:
         delay = round(self._random.uniform(0.01, 0.3), 3)
         outcomes: dict[str, Outcome] = {
             "retry": Retry(),

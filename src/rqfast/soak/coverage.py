@@ -52,6 +52,12 @@ class Coverage:
         longest_call: the longest call that is not a claim (seconds).
         bulk_messages: messages of bulk producers, seen in the queue.
         bulk_errors: calls and futures of bulk producers that raised an error, by name.
+        runs: runs of more than one message, by the name of their claim.
+        longest_run: the number of messages in the longest run.
+        returned: messages that went back because one before them in their run did.
+        effects: rows that handlers committed with their acks.
+        batch_commits: acks that committed the effects of more than one message.
+        compressed: large events of publishers with `compress=True` that were delivered.
     """
 
     messages: int = 0
@@ -73,6 +79,12 @@ class Coverage:
     longest_call: float = 0.0
     bulk_messages: int = field(default=0, kw_only=True)
     bulk_errors: Counter[str] = field(default_factory=Counter, kw_only=True)
+    runs: Counter[str] = field(default_factory=Counter, kw_only=True)
+    longest_run: int = field(default=0, kw_only=True)
+    returned: int = field(default=0, kw_only=True)
+    effects: int = field(default=0, kw_only=True)
+    batch_commits: int = field(default=0, kw_only=True)
+    compressed: int = field(default=0, kw_only=True)
 
 
 def measure_coverage(history: QueueHistory, killed: Collection[str] = ()) -> Coverage:
@@ -85,6 +97,7 @@ def measure_coverage(history: QueueHistory, killed: Collection[str] = ()) -> Cov
     for message in messages:
         coverage.confirmed += message.is_confirmed
         coverage.bulk_messages += message.was_enqueued and bool(message.publishes[0][0].producer)
+        coverage.compressed += bool(message.leases) and message.publishes[0][1].is_compressed
         coverage.leases += len(message.leases)
         coverage.done += any(one.kind == "ack" and one.result == DONE for one in message.settlements)
         _measure_publishes(message, coverage)
@@ -113,6 +126,9 @@ def _measure_lease(
     lease: ObservedLease, following: ObservedLease | None, coverage: Coverage, killed: Collection[str], *, is_left: bool
 ) -> None:
     end = lease.latest_end
+    if lease.place == 1:
+        coverage.runs[lease.call.name] += 1
+    coverage.longest_run = max(coverage.longest_run, len(lease.run))
     if lease.has_lapsed:
         coverage.lapses += 1
         if following is not None:
@@ -120,6 +136,9 @@ def _measure_lease(
             coverage.orphans += lease.call.who in killed
             coverage.longest_take_over = max(coverage.longest_take_over, (following.since - end) / SECOND)
     for one in lease.settlements:
+        if one.is_implied:
+            coverage.returned += one.kind == "unclaim" and one.result == DONE
+            continue
         coverage.calls[one.kind] += one.result == DONE
         coverage.refused += one.result == LOST
         coverage.late += one.result == DONE and one.call.begun > end
@@ -140,6 +159,8 @@ def _measure_calls(history: QueueHistory, coverage: Coverage) -> None:
     last = history.calls[0].begun if history.calls else 0
     for call in sorted(history.calls, key=lambda call: call.ended or 0):
         coverage.unavailable += call.result == REFUSED
+        coverage.effects += len(call.effects)
+        coverage.batch_commits += call.has_effects and sum(one.result == DONE for one in call.settled) > 1
         coverage.cut += call.ended is None
         if call.is_claim and call.result == UNKNOWN:
             coverage.unknown.setdefault(call.name, UnknownOutcomes()).undetermined += 1

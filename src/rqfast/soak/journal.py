@@ -30,6 +30,11 @@ SECOND = 1_000_000_000
 SCHEDULE = "schedule"
 # The names of calls that only bulk producers make. An import is a `publish_many` with `resume=`.
 PUBLISH_SOON, FLUSH, IMPORT = "publish_soon", "flush", "import"
+# The names of claims that take runs: `claim_run`, a `Worker` with `run=`, and one with `batch=` and `run=`.
+CLAIM_RUN, WORKER_RUN, WORKER_BATCH = RUN_CLAIMS = "claim_run", "worker_run", "worker_batch"
+CLAIMS = ("claim", "claim_many", *RUN_CLAIMS)
+# The name of the call that reads the table of effects at the end.
+EFFECTS = "effects"
 
 DONE, LOST, REFUSED, UNKNOWN = "done", "lost", "refused", "unknown"
 """The results of a call. DONE: it was applied. LOST: the lease was lost, so nothing changed. REFUSED: nothing was
@@ -45,6 +50,7 @@ class Sent(NamedTuple):
         seq: its seq, or None if it is unknown.
         delay: seconds until it is due.
         trial: 1 for the first publish of the message, 2 for the first retry, and so on.
+        is_compressed: whether it is a large event of a publisher with `compress=True`.
     """
 
     id: str
@@ -53,6 +59,7 @@ class Sent(NamedTuple):
     seq: int | None = None
     delay: float = 0.0
     trial: int = 1
+    is_compressed: bool = False
 
 
 class Held(NamedTuple):
@@ -105,6 +112,8 @@ class Call:
         producer: the bulk producer that made the call, or the name of its import. A `publish_soon` ends when the
             producer reads its future after the next flush.
         unknown: how many rows after the first `count` may have been stored.
+        has_effects: an ack also adds a row for each of its messages to the table of effects.
+        effects: the rows of that table, in the order of their commits. Each is the name of a message.
     """
 
     who: str
@@ -123,6 +132,8 @@ class Call:
     prefix: str = field(default="", kw_only=True)
     producer: str = field(default="", kw_only=True)
     unknown: int = field(default=0, kw_only=True)
+    has_effects: bool = field(default=False, kw_only=True)
+    effects: Sequence[str] = field(default=(), kw_only=True)
 
     @property
     def kind(self) -> str:
@@ -131,7 +142,11 @@ class Call:
 
     @property
     def is_claim(self) -> bool:
-        return self.name in ("claim", "claim_many")
+        return self.name in CLAIMS
+
+    @property
+    def takes_runs(self) -> bool:
+        return self.name in RUN_CLAIMS
 
     def __str__(self) -> str:
         took = "killed" if self.ended is None else f"{(self.ended - self.begun) / SECOND:.3f} s, {self.result}"

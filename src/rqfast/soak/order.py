@@ -107,9 +107,10 @@ class _Waiting:
         heapq.heappush(self._heap, (key, next(self._numbers), position))
 
     def first(self, lease: ObservedLease) -> Position | None:
-        """Return the first position that existed during the whole claim."""
+        """Return the first position that existed during the whole claim, and is not earlier in the lease's run."""
         heap, later = self._heap, []
-        while heap and heap[0][2].until <= lease.since:
+        ahead = {one.held.id for one in lease.run[: lease.place]}
+        while heap and (heap[0][2].until <= lease.since or heap[0][2].message.id in ahead):
             entry = heapq.heappop(heap)
             if entry[2].until > lease.call.begun:
                 later.append(entry)  # It may be the first one for the next lease.

@@ -62,6 +62,11 @@ class Plan:
     fork_every: float = field(default=2.0, kw_only=True)
     bulk_producers: int = field(default=0, kw_only=True)
 
+    @property
+    def has_effects(self) -> bool:
+        """Whether a subscriber takes runs, and so needs the table of effects."""
+        return self.subscribers >= 2
+
     def check(self) -> None:
         """Raise SoakError if the run is impossible."""
         minimums = {"publishers": 0 if self.source else 1, "workers": 1, "subscribers": 0, "bulk_producers": 0}

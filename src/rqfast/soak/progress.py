@@ -1,18 +1,18 @@
 """Finds groups that were ready, and that claims passed over for too many turns.
 
-A turn is a lease for a claim that could have taken the waiting group instead. If that group has a limit, only leases
-under the same limit are turns, because only they prove that a place was free. No turns pass during an outage.
+A turn is a lease or a run for a claim that could have taken the waiting group instead. If that group has a limit, only
+leases under the same limit are turns, because only they prove that a place was free. No turns pass during an outage.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import accumulate
 from typing import NamedTuple
 
-from .journal import DONE, LOST, SECOND, UNKNOWN, Call
+from .journal import CLAIMS, DONE, LOST, SECOND, UNKNOWN, Call, Held
 from .timelines import NEVER, MessageHistory, ObservedLease, QueueHistory
 
 # Each other group may go first once. It may do so again while groups whose delay has ended are woken in portions, and
@@ -50,7 +50,7 @@ def starved_groups(history: QueueHistory, limits: Collection[str], late: int) ->
     for (limit, prefix), names in alike.items():
         allowed = ROUNDS * sum(group.startswith(limit) for group in groups) + EXTRA_TURNS
         asking = (call for call in claims if prefix.startswith(call.prefix))
-        turns = [(call, held.fence) for call in asking for held in call.held if held.group.startswith(limit)]
+        turns = [(call, held.fence) for call in asking for held in _heads(call) if held.group.startswith(limit)]
         begun = [call.begun for call, _ in turns]
         for ready, lease in (wait for name in names for wait in _waits(groups[name])):
             first, last = bisect_left(begun, ready), bisect_left(begun, lease.since)
@@ -58,6 +58,11 @@ def starved_groups(history: QueueHistory, limits: Collection[str], late: int) ->
                 counts = Counter(hidden.before(call) for call, fence in turns[first:last] if fence < lease.held.fence)
                 if (most := max(counts.values(), default=0)) > allowed:
                     yield Starved(lease, most, allowed, turns[first][0])
+
+
+def _heads(claim: Call) -> Iterable[Held]:
+    """Return one message for each turn of a claim."""
+    return {held.group: held for held in claim.held}.values() if claim.takes_runs else claim.held
 
 
 def _narrowest(prefixes: Collection[str], group: str) -> str:
@@ -78,8 +83,9 @@ def _waits(messages: Sequence[MessageHistory]) -> Iterator[tuple[int, ObservedLe
             attempts = lease.held.attempts - ("unclaim" in kinds)
     free = 0
     for due, lease in sorted(leases, key=lambda pair: pair[1].held.fence):
-        yield max(due, free), lease
-        free = _free_at(lease)
+        if not lease.place:
+            yield max(due, free), lease
+            free = max(map(_free_at, lease.run or [lease]))
 
 
 def _free_at(lease: ObservedLease) -> int:
@@ -105,7 +111,7 @@ class _HiddenClaims:
         replaced = {(one.held.seq, one.held.fence) for each in history.messages.values() for one in each.leases[:-1]}
         self._begun: list[int] = []
         ends = []
-        for call in history.calls_of("claim", "claim_many"):
+        for call in history.calls_of(*CLAIMS):
             visibility = round(call.seconds * SECOND)
             if call.ended is None:
                 # A killed process unclaims nothing, unless it had already learned that its ack was refused.

@@ -15,7 +15,22 @@ from ..errors import LeaseLost, OutcomeUnknown, PublishIncomplete, RqfastError, 
 from ..messages import Message, Stats, StoredMessage
 from ..transport.aio import AsyncTransport
 from ..transport.sync import Transport
-from .journal import DONE, IMPORT, LOST, REFUSED, UNKNOWN, Call, Held, Journal, RecordedStats, Sent, Settled
+from .effects import EffectTable
+from .journal import (
+    CLAIM_RUN,
+    DONE,
+    EFFECTS,
+    IMPORT,
+    LOST,
+    REFUSED,
+    UNKNOWN,
+    Call,
+    Held,
+    Journal,
+    RecordedStats,
+    Sent,
+    Settled,
+)
 
 WAIT_SECONDS = 0.1
 # A prefix often has no ready group. A long wait for it would take load off the queue.
@@ -29,6 +44,7 @@ class Item(NamedTuple):
     group: str
     event: bytes
     delay: float = 0.0
+    is_compressed: bool = False
 
 
 class Recorder:
@@ -68,13 +84,12 @@ class Recorder:
         return call.result, _as_list(lease)
 
     def claim_many(
-        self, visibility: float, limit: int, ack: Sequence[Lease[Any]], prefix: str = ""
+        self, visibility: float, limit: int, ack: Sequence[Lease[Any]], prefix: str = "", *, is_run: bool = False
     ) -> tuple[str, list[Lease[Any]]]:
-        """Claim messages. Return the result and the leases."""
-        claim = partial(self._transport.claim_many, self.who, visibility, limit, ack=ack, **_claim_options(prefix))
-        call, leases = self._call(
-            "claim_many", claim, seconds=visibility, limit=limit, prefix=prefix, settled=_settled(ack)
-        )
+        """Claim messages of many groups, or a run. Return the result and the leases."""
+        name = CLAIM_RUN if is_run else "claim_many"
+        claim = partial(getattr(self._transport, name), self.who, visibility, limit, ack=ack, **_claim_options(prefix))
+        call, leases = self._call(name, claim, seconds=visibility, limit=limit, prefix=prefix, settled=_settled(ack))
         return call.result, _as_list(leases)
 
     def settle(self, method: str, leases: Sequence[Lease[Any]], *arguments: Any) -> str:
@@ -104,6 +119,10 @@ class Recorder:
         """Record up to 10,000 dead letters. Return False if the queue did not answer."""
         return self._call("dead", lambda: self._transport.dead_letters(limit=10_000))[0].result == DONE
 
+    def list_effects(self, table: EffectTable) -> bool:
+        """Record the rows of the table. Return False if the database did not answer."""
+        return self._call(EFFECTS, partial(table.read, self._transport))[0].result == DONE
+
     def _call(self, name: str, method: Callable[[], Any], **fields: Any) -> tuple[Call, Any]:
         """Make and record a call. Return it with the value that the method returned, or None after an error."""
         call = self._journal.begin(name, **fields)
@@ -122,11 +141,14 @@ class RecordedTransport:
     """Records the claims and settlements that a `Worker` makes with an async transport.
 
     It replaces methods of the transport, and of the second transport with which the worker extends leases.
-    `prefix` is that of the worker's subscription.
+    `prefix` is that of the worker's subscription, and `claim_name` is the name of its claims in the history.
     """
 
-    def __init__(self, transport: AsyncTransport[Any], journal: Journal, prefix: str = "") -> None:
+    def __init__(
+        self, transport: AsyncTransport[Any], journal: Journal, prefix: str = "", claim_name: str = "claim_many"
+    ) -> None:
         self._prefix = prefix
+        self._claim_name = claim_name
         self._journal = journal
         self._claims: dict[int, tuple[Call, asyncio.Future[Any]]] = {}
         self._api = transport.worker_api
@@ -137,13 +159,14 @@ class RecordedTransport:
         replacements: list[tuple[Any, Callable[..., Any], tuple[str, ...]]] = [
             (transport, self._settle, ("ack", "defer", "extend_many")),
             (api, self._settle, ("nack", "dead_letter", "unclaim_unused")),
-            (api, self._ack_all, ("ack_all",)),
+            (api, self._ack_all, ("ack_all", "ack_together")),
             (api, self._claim, ("claim",)),
             (api, self._clone, ("clone",)),
         ]
         for target, replacement, names in replacements:
             for name in names:
                 setattr(target, name, partial(replacement, name, getattr(target, name)))
+        api.unclaim_soon = self._return_dropped
 
     def _clone(self, _name: str, clone: Callable[[], AsyncTransport[Any]]) -> AsyncTransport[Any]:
         second = clone()
@@ -151,21 +174,25 @@ class RecordedTransport:
         return second
 
     def _claim(self, _name: str, run: Callable[..., asyncio.Future[Any]], claim: Claim, **options: Any) -> Any:
-        call = self._journal.begin("claim_many", seconds=claim.visibility, limit=claim.limit, prefix=self._prefix)
+        call = self._journal.begin(self._claim_name, seconds=claim.visibility, limit=claim.limit, prefix=self._prefix)
         return self._watch(call, run(claim, **options))
 
-    def _ack_all(self, _name: str, ack: Callable[..., asyncio.Future[Any]], leases: list[Lease[Any]]) -> Any:
+    def _ack_all(self, name: str, ack: Callable[..., asyncio.Future[Any]], leases: list[Lease[Any]], *args: Any) -> Any:
         self._end_claims()
-        call = self._journal.begin("ack_many", settled=_settled(leases))
+        is_atomic = name == "ack_together"
+        call = self._journal.begin("ack_many", settled=_settled(leases), has_effects=is_atomic)
 
         def end(done: asyncio.Future[Any]) -> None:
             errors = [asyncio.CancelledError()] * len(leases) if done.cancelled() else done.result()
             results = [one._replace(result=_result(error)) for one, error in zip(call.settled, errors, strict=True)]
+            if is_atomic and any(errors):
+                # One lost lease rolls back the acks of all others.
+                results = [one._replace(result=REFUSED) if one.result == DONE else one for one in results]
             add_result(call, None, next((one for one in errors if one and not isinstance(one, LeaseLost)), None))
             call.settled = results
             self._journal.write(call)
 
-        future = ack(leases)
+        future = ack(leases, *args)
         future.add_done_callback(end)
         return future
 
@@ -193,7 +220,8 @@ class RecordedTransport:
         self._end_claims()
         if name == "unclaim_unused" or (name == "nack" and not kw.get("count", args[-1])):
             name = "unclaim"  # The attempt does not count.
-        call = self._journal.begin(name, settled=_settled(_as_list(leases)), seconds=_seconds(args))
+        settled, has_effects = _settled(_as_list(leases)), bool(kw.get("with_statements"))
+        call = self._journal.begin(name, settled=settled, seconds=_seconds(args), has_effects=has_effects)
         future = settle(leases, *args, **kw)
         future.add_done_callback(partial(self._end, call))
         return future
@@ -226,6 +254,8 @@ def add_result(call: Call, value: Any, error: BaseException | None) -> None:
         call.sent = confirmed + [sent._replace(result=call.result) for sent in call.sent[len(seqs) :]]
     elif call.is_claim or call.name in ("left", "dead"):
         call.held = [_held(message) for message in _as_list(value)]
+    elif call.name == EFFECTS:
+        call.effects = value or ()
     elif call.name == "redrive":
         call.count = value or 0
     elif call.name == "stats":
@@ -285,7 +315,10 @@ def _checksum(name: str, event: bytes) -> int:
 
 
 def sent_of(items: Iterable[Item], trial: int) -> list[Sent]:
-    return [Sent(item.id, item.group, UNKNOWN, delay=item.delay, trial=trial) for item in items]
+    return [
+        Sent(item.id, item.group, UNKNOWN, delay=item.delay, trial=trial, is_compressed=item.is_compressed)
+        for item in items
+    ]
 
 
 def _settled(leases: Iterable[Lease[Any]]) -> list[Settled]:

@@ -13,7 +13,9 @@ import orjson
 
 from .. import __version__, old_forms
 from .checker import RULES
+from .events import has_zstd
 from .faults import LOST_REPLY
+from .journal import CLAIM_RUN, WORKER_BATCH, WORKER_RUN
 from .run import Result
 
 PAGE, DATA = "soak.html", "soak.json"
@@ -97,6 +99,15 @@ def summary(result: Result) -> dict[str, str]:
         "longest": f"pause {coverage.longest_pause:.2f} s, call {coverage.longest_call:.2f} s, "
         f"take-over {coverage.longest_take_over:.2f} s after the end of the lease",
     }
+    if result.plan.source is None:
+        runs = coverage.runs
+        rows["runs"] = (
+            f"{runs[CLAIM_RUN]:,} of claim_run, {runs[WORKER_RUN]:,} with run=, {runs[WORKER_BATCH]:,} with batch= and "
+            f"run=; up to {coverage.longest_run:,} messages; {coverage.returned:,} went back behind another"
+        )
+        rows["compressed"] = f"{coverage.compressed:,} events" + ("" if has_zstd() else "; zstd is not installed")
+    if result.plan.has_effects:
+        rows["effects"] = f"{coverage.effects:,} rows; {coverage.batch_commits:,} commits of whole batches"
     if result.plan.bulk_producers:
         errors = ", ".join(f"{count:,} {name}" for name, count in sorted(coverage.bulk_errors.items()))
         rows["bulk producers"] = f"{coverage.bulk_messages:,} messages; errors: {errors or 'none'}"

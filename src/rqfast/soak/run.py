@@ -22,6 +22,7 @@ from ..transport.connect import connect
 from .checker import CheckResult, check
 from .clients import Job, transport_options
 from .coverage import Coverage, Rates, Stall, measure_coverage, measure_rates, measure_stalls
+from .effects import EffectTable
 from .errors import SoakError
 from .faults import CLOCKS_STEPPED, Fault, read_faults, steps_between
 from .flights import MessageFile
@@ -134,18 +135,27 @@ def create_queue(plan: Plan) -> None:
         if plan.source is None:
             for prefix, running in RUNNING_LIMITS.items():
                 transport.limit(prefix, running, rate=MAX_RATE if prefix == LIMITED_PREFIX else None)
+        if plan.has_effects:
+            EffectTable(plan).create(transport)
 
 
 def _drop_queue(plan: Plan) -> None:
     """Drop the queue. An error is only logged, because it must not hide the result of the run."""
+    if plan.has_effects:
+        options = transport_options(plan.url, plan.timeout)
+        try:
+            with connect(plan.url, queue=plan.queue, create=False, **options) as transport:
+                EffectTable(plan).drop(transport)
+        except RqfastError as error:
+            log.warning("cannot drop the table of effects: %s", error)
     try:
         asyncio.run(drop_queue(parse_database_url(plan.url), plan.queue))
     except RqfastError as error:
         log.warning("cannot drop queue %r: %s", plan.queue, error)
 
 
-def record_final_state(recorder: Recorder, seconds: float) -> None:
-    """Record the statistics, the messages and the dead letters at the end. Repeat each call until it succeeds.
+def record_final_state(recorder: Recorder, seconds: float, effects: EffectTable | None = None) -> None:
+    """Record the statistics, messages, dead letters and effects at the end. Repeat each call until it succeeds.
 
     Raises:
         SoakError: The queue did not answer in this time.
@@ -155,6 +165,8 @@ def record_final_state(recorder: Recorder, seconds: float) -> None:
         ("the list of messages", recorder.list_messages),
         ("the list of dead letters", recorder.list_dead_letters),
     ]
+    if effects is not None:
+        calls.append(("the list of effects", partial(recorder.list_effects, effects)))
     deadline = time.monotonic() + seconds
     for name, succeeds in calls:
         while not succeeds():
@@ -210,7 +222,7 @@ class _Load:
                 self._drain(recorder)
                 self.processes.stop(plan.timeout * 2 + plan.visibility)
                 self._update(self.processes.done)
-                record_final_state(recorder, OPENING_SECONDS)
+                record_final_state(recorder, OPENING_SECONDS, EffectTable(plan) if plan.has_effects else None)
 
     def _publish_file(self, source: MessageFile, recorder: Recorder) -> None:
         self._listener.begin(f"Publishing {source.count:,} messages", source.count)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -13,15 +13,20 @@ NEVER = 1 << 62
 
 
 class Settlement(NamedTuple):
-    """A settlement of a lease, with its result for this lease."""
+    """A settlement of a lease, with its result for this lease.
+
+    Attributes:
+        is_implied: the call named another lease of the run. It extended this one too, or unclaimed it.
+    """
 
     call: Call
     result: str
+    is_implied: bool = False
 
     @property
     def kind(self) -> str:
         """ack, nack, defer, extend, dead_letter or unclaim."""
-        return self.call.kind
+        return "unclaim" if self.is_implied and self.call.kind != "extend" else self.call.kind
 
     @property
     def may_be_applied(self) -> bool:
@@ -37,11 +42,19 @@ class ObservedLease:
         call: the claim.
         held: the message that the claim returned.
         settlements: its settlements, in the order of their start.
+        run: the leases of its run in their order, or nothing if the claim takes no runs.
+        place: its index in `run`.
     """
 
     call: Call
     held: Held
     settlements: list[Settlement] = field(default_factory=list)
+    run: Sequence[ObservedLease] = field(default=(), repr=False, compare=False)
+    place: int = 0
+
+    def shares_run(self, other: ObservedLease) -> bool:
+        """Return True if the other lease is for another message of the same run."""
+        return bool(self.run) and self.run is other.run and self.held.seq != other.held.seq
 
     @property
     def since(self) -> int:
@@ -159,6 +172,27 @@ class MessageHistory:
         return [one for lease in self.leases for one in lease.settlements]
 
 
+def _leases_of(claim: Call) -> list[ObservedLease]:
+    leases = [ObservedLease(claim, held) for held in claim.held]
+    runs: dict[str, list[ObservedLease]] = defaultdict(list)
+    for lease in leases if claim.takes_runs else ():
+        run = runs[lease.held.group]
+        lease.run, lease.place = run, len(run)
+        run.append(lease)
+    return leases
+
+
+def _settle_run(lease: ObservedLease, settlement: Settlement) -> None:
+    """Add what a settlement does to the rest of a run. It extends all leases, or unclaims those behind its own."""
+    if not settlement.may_be_applied or settlement.kind in ("ack", "dead_letter"):
+        return
+    for other in lease.run if settlement.kind == "extend" else lease.run[lease.place + 1 :]:
+        ends = {one.result for one in other.settlements if one.kind != "extend"}
+        if DONE not in ends and not any(one.call is settlement.call for one in other.settlements):
+            result = UNKNOWN if UNKNOWN in ends and settlement.kind != "extend" else settlement.result
+            other.settlements.append(Settlement(settlement.call, result, is_implied=True))
+
+
 class QueueHistory:
     """The history of all messages.
 
@@ -178,14 +212,19 @@ class QueueHistory:
                 message.publishes.append((call, sent))
         leases: dict[tuple[str, int, int], ObservedLease] = {}
         for call in self.calls:
-            for held in call.held if call.is_claim else ():
-                lease = leases[call.who, held.seq, held.fence] = ObservedLease(call, held)
+            for lease in _leases_of(call) if call.is_claim else ():
+                held = lease.held
+                leases[call.who, held.seq, held.fence] = lease
                 owner = self.messages.get(held.id)
                 (self.unknown_leases if owner is None else owner.leases).append(lease)
         for call in self.calls:
+            named = []
             for settled in call.settled:
                 if settled_lease := leases.get((call.who, settled.seq, settled.fence)):
                     settled_lease.settlements.append(Settlement(call, settled.result))
+                    named.append(settled_lease)
+            for lease in named:
+                _settle_run(lease, lease.settlements[-1])
         for message in self.messages.values():
             message.leases.sort(key=lambda lease: lease.held.fence)
 
