@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 from contextlib import suppress
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from ..errors import RqfastError
@@ -27,9 +28,16 @@ MIN_DELAY, MAX_DELAY = 0.1, 60.0
 def has_scheduled(claimed: list[Delivery]) -> bool:
     """Return whether a schedule may have published one of these messages."""
     for one in claimed:
-        if _schedule_of(one.message) is not None or (one.rest and any(map(_schedule_of, one.rest))):
+        if _schedule_of(one.message) is not None or (one.rest and _has_scheduled(one.rest)):
             return True
     return False
+
+
+def _has_scheduled(messages: Sequence[Claimed]) -> bool:
+    with suppress(ValueError):
+        if not any(map(attrgetter("headers"), messages)):
+            return False  # This is the usual case, and it needs no call for each message.
+    return any(map(_schedule_of, messages))
 
 
 def _schedule_of(message: Claimed) -> str | None:
