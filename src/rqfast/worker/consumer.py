@@ -22,7 +22,7 @@ from .hook_events import EventEmitter
 from .job_routes import JobRoutes, has_scheduled
 from .outages import OUTAGES, OutageBackoff, OutageLog
 from .outcomes import Counts
-from .room import LINGER, make_room
+from .room import make_room
 from .settlement import Settler
 from .slots import Slots
 from .sources import MessageSource
@@ -170,10 +170,10 @@ class Consumer:
         if admitted:
             self.held.add(admitted, is_ahead=not self._room.may_wait)
             self.slots.fill()
-        if admitted and self._room.seconds_for(len(self.held) + self.slots.count) < LINGER:
+        if admitted and self._room.seconds_for(self._in_work) < self._room.linger:
             # A request costs more than waiting for these handlers.
             with suppress(TimeoutError):
-                async with asyncio.timeout(LINGER):
+                async with asyncio.timeout(self._room.linger):
                     while self.slots.count:
                         self._changed.clear()
                         await self._changed.wait()
@@ -188,6 +188,13 @@ class Consumer:
         return self.settler.send()
 
     # -- claiming -----------------------------------------------------------------------------------------
+
+    @property
+    def _in_work(self) -> int:
+        """About how many messages are held or in the slots."""
+        if self.subscription.run is None:
+            return len(self.held) + self.slots.count
+        return self.held.messages + self.slots.count * (self.subscription.batch or 1)
 
     def _wanted(self, settled: list[Delivery]) -> int:
         """Return how many messages or runs to claim now."""

@@ -32,6 +32,8 @@ MAX_LIMITS_AGE = 4 * READ_INTERVAL
 
 # If the handlers will be done within this many seconds, the next request waits for them.
 LINGER = 0.002
+# The same for batches of runs, whose requests take longer.
+RUN_BATCH_LINGER = 0.008
 
 # With prefetch=, a message goes back after this part of `visibility`, because another worker may have time for it.
 MAX_WAIT_FRACTION = 1 / 3
@@ -45,6 +47,7 @@ class Room:
     Attributes:
         slots: how many calls of the handler run at once.
         max_wait: how long a message may wait for a slot, in seconds.
+        linger: how long a request may wait for the handlers, in seconds.
         may_wait: whether the last result of `wanted` may be claimed at any later time.
         needs_limits: whether messages are held, or would be.
     """
@@ -53,6 +56,7 @@ class Room:
         self._batch = subscription.batch or 1
         self.slots: int = max(1, concurrency // self._batch)
         self.max_wait: float = MAX_ADAPTIVE_WAIT
+        self.linger: float = RUN_BATCH_LINGER if subscription.run and subscription.batch else LINGER
         self.may_wait: bool = True
         self.needs_limits: bool = False
         self._base = self.slots * self._batch
@@ -68,7 +72,7 @@ class Room:
             settled: the messages that this request settles.
             busy_seconds: for how long any slot was in use since the last call.
         """
-        calls = sum([one.has_started for one in settled])
+        calls = sum([one.size for one in settled if one.has_started])
         if calls:
             kept = math.exp(-busy_seconds / PACE_SECONDS)
             self._calls, self._seconds = self._calls * kept + calls, self._seconds * kept
@@ -143,7 +147,7 @@ class AdaptiveRoom(Room):
         # Only a request with new outcomes claims ahead. Otherwise the handlers or the messages may have changed.
         if calls and self._has_backlog:
             self._room = max(self._base, min(self._room + self._growth(), self._largest()))
-            is_quick = self.seconds_for(self._room) < LINGER
+            is_quick = self.seconds_for(self._room) < self.linger
             # One half is claimed while the other one is handled, unless that takes no time.
             count = max(free, min(self._room - taken, self._room if is_quick else max(self._base, self._room // 2)))
         self.may_wait = count <= max(0, free)
@@ -167,11 +171,12 @@ class AdaptiveRoom(Room):
         super().on_claimed(wanted, claimed, settled)
         groups = [one.message.group_id for one in claimed]
         # A group that was just settled has the last turn. So it only comes again if no other one is ready.
-        has_all = len(claimed) < wanted or not {one.message.group_id for one in settled}.isdisjoint(groups)
-        self._has_backlog = len(claimed) >= min(wanted, self._base) and not self._has_one_group
+        count = sum([one.size for one in claimed])
+        has_all = count < wanted or not {one.message.group_id for one in settled}.isdisjoint(groups)
+        self._has_backlog = count >= min(wanted, self._base) and not self._has_one_group
         if has_all and settled:
             # In a small room, the next growth would undo the factor alone, and other workers would get too little.
-            shrunk = int(min(self._room, self._taken + len(claimed)) * SHRINK) - MIN_GROWTH // 2
+            shrunk = int(min(self._room, self._taken + count) * SHRINK) - MIN_GROWTH // 2
             self._room = max(self._base, shrunk)
             self._has_met_end = self._room > self._base
         if claimed:
@@ -203,7 +208,8 @@ def make_room(subscription: Subscription, concurrency: int, visibility: float, l
     """Return the room that the options of a subscription ask for."""
     if subscription.prefetch:
         return FixedRoom(subscription, concurrency, visibility)
-    # A run is already claimed ahead.
-    if subscription._adapts and subscription.max_attempts != 1 and concurrency > 1 and subscription.run is None:
+    # A run is already claimed ahead, unless it goes to the handler in one call.
+    has_calls_ahead = subscription.run is not None and subscription.batch is None
+    if subscription._adapts and subscription.max_attempts != 1 and concurrency > 1 and not has_calls_ahead:
         return AdaptiveRoom(subscription, concurrency, limits)
     return Room(subscription, concurrency)

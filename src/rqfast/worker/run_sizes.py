@@ -32,12 +32,13 @@ class RunSizes:
         self._flat_batches = 0
         self._mean_bytes = 1.0
 
-    def claims(self, wanted: int) -> list[RunClaim]:
-        """Return the claims for this many runs. With `batch=`, `wanted` counts messages, and each batch has a claim."""
+    def claims(self, wanted: int, is_ahead: bool) -> list[RunClaim]:
+        """Return the claims for this many runs. With `batch=`, `wanted` counts messages."""
         if self._batch is None:
             return [self._claim(self._depth * min(wanted, MAX_RUNS), wanted)]
-        if wanted < self._batch:
-            return [self._claim(wanted, min(wanted, self._groups))]
+        if wanted < self._batch or is_ahead:
+            return [self._claim(wanted, min(wanted, self._groups * math.ceil(wanted / self._batch)))]
+        # Each free slot must get whole runs that fit into its batch.
         return [self._claim(self._batch, self._groups)] * min(wanted // self._batch, MAX_RUNS)
 
     def _claim(self, limit: int, runs: int) -> RunClaim:
@@ -55,9 +56,9 @@ class RunSizes:
         groups = len(one_per_run(leases))
         share = min(self._depth, claim.limit // groups)
         if len(leases) < groups * share:
-            self._groups = min(self._batch, math.ceil(claim.runs * claim.limit / len(leases)))
+            self._groups = min(self._batch, math.ceil(claim.runs * self._batch / len(leases)))
         elif share < self._depth:
             # Each run has used up its share, so its group may have more.
             self._flat_batches += share == 1
             if share > 1 or self._flat_batches % TRY_EVERY == 0:
-                self._groups = max(groups // 2, math.ceil(self._batch / self._depth))
+                self._groups = max(groups * self._batch // claim.limit // 2, math.ceil(self._batch / self._depth))

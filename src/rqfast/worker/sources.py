@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from typing import Any, Protocol
 
-from .._core import Claim, Lease
+from .._core import MAX_LARGE, Claim, Lease
 from ..backends.base import Query
 from ..errors import RqfastError, SchemaError, StatementError
 from ..group_filter import GroupFilter
@@ -212,7 +212,8 @@ class QueueSource(MessageSource):
         return await self._claim(limit, self._min_priority, waits, is_ahead)
 
     async def _claim(self, limit: int, min_priority: int, waits: bool, is_ahead: bool) -> list[Lease[Any]]:
-        claims = self._claims(limit, min_priority)
+        claims = self._claims(limit, min_priority, is_ahead)
+        is_ahead = is_ahead and not 0 < claims[0].runs <= MAX_LARGE  # So few heads cannot be too many.
         futures = [self._api.claim(claim, waits=waits, is_ahead=is_ahead) for claim in claims]
         waiting = self._waiting = list(claims) if waits else []
         if len(waiting) > 1:
@@ -240,11 +241,12 @@ class QueueSource(MessageSource):
             raise failure
         return leases
 
-    def _claims(self, limit: int, min_priority: int) -> list[Claim]:
+    def _claims(self, limit: int, min_priority: int, is_ahead: bool) -> list[Claim]:
         common = self._worker_id, self._visibility, min_priority
         if self._runs is None:
             return [Claim(*common, limit, True, False, self._groups)]
-        return [Claim(*common, one.limit, True, True, self._groups, *one[1:]) for one in self._runs.claims(limit)]
+        sizes = self._runs.claims(limit, is_ahead)
+        return [Claim(*common, one.limit, True, True, self._groups, one.runs, one.depth) for one in sizes]
 
     def end_wait(self) -> None:
         self._end(self._waiting)
