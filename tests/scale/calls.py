@@ -156,14 +156,17 @@ def runs(queue: Queue, counted: Counted) -> None:
         batcher.add(claim)
         return claim, batcher.next_batch(0)
 
-    claim, batch = claim_runs()
-    with counted("claim of runs"):
-        database.resolve(batch, database.run(batch))
-    leases = claim.future.leases()
+    # A limit may allow only one run, and keep its place for a moment for the groups in front.
+    for _ in range(3):
+        claim, batch = claim_runs()
+        with counted("claim of runs"):
+            database.resolve(batch, database.run(batch))
+        if leases := claim.future.leases():
+            break
     with counted("ack of a whole run and a prefix"):
-        assert not queue.ack_many(leases[:4])
+        assert not queue.ack_many(leases[:-2])
     with counted("ack of the rest"):
-        assert not queue.ack_many(leases[4:])
+        assert not queue.ack_many(leases[-2:])
     request = database.request(claim_runs()[1], database.add_lane(), 1)
     database.run_together([request])
     with counted("lost reply"):
