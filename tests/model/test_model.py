@@ -121,6 +121,11 @@ def test_longer_histories_of_runs_in_both_forms(plain: float) -> None:
     histories(None, SEEN_RUNS, runs=0.9, workers=0.6, leasing=0.2, crowd=25, plain=plain)
 
 
+def test_a_new_run_of_a_schedule_is_not_taken_for_the_missed_one() -> None:
+    """In this history, an operator starts a run in the second in which the next one is due."""
+    assert drive(Statements(None), None, 46, 200, runs=0.9, workers=0.6, plain=0)["run_timers"]
+
+
 def test_longer_histories_of_single_calls_in_a_file() -> None:
     histories(
         None, ("single", "publish", "leases", "ack", "ack lost", "crash"), single=0.7, calls=(1,), plain=0.3, timing=0.0

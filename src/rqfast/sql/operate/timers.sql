@@ -101,11 +101,12 @@ UPDATE {messages} INDEXED BY {m_expires} SET expires=iif(attempts=1 AND locked_b
 WHERE {expired_rows(e.attempts>0)}
 
 -- name: timer_missed
--- Remove the runs that no worker has taken in time.
+-- Remove the runs that no worker has taken in time. The run just published can have the same time, but not that seq.
 DELETE FROM {messages} INDEXED BY {m_head}
 WHERE group_id IN (SELECT value FROM {picked}) AND rank=0
     AND due IN (SELECT last_at FROM json_each(:timers) CROSS JOIN {schedules} ON name=value->>{timer.name})
-    AND seq IN (SELECT {waiting_run} FROM {runs} WHERE value->>{timer.missed})
+    AND seq IN (SELECT {waiting_run} FROM {runs})
+    AND +seq IN (SELECT value->>{timer.missed} FROM json_each(:timers))
 
 -- name: timer_step
 -- short: timer=c next_run=n last_run=l
