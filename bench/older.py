@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 ROOT = Path(__file__).parents[1]
+BUILD_SECONDS = 600
 
 
 class Older(NamedTuple):
@@ -24,12 +27,15 @@ def build(revision: str) -> Older:
     commit = _run(ROOT, "git", "rev-parse", "--verify", "--end-of-options", f"{revision}^{{commit}}").decode()[:12]
     folder = ROOT / "build" / "older" / commit
     built = folder / f"built-{sys.implementation.cache_tag}"
-    if not built.exists():
-        print(f"Building {revision} in {folder} ...", file=sys.stderr)
-        folder.mkdir(parents=True, exist_ok=True)
-        _run(folder, "tar", "-xf", "-", data=_run(ROOT, "git", "archive", commit))
-        _run(folder, sys.executable, "setup.py", "build_ext", "--inplace")
-        built.touch()
+    folder.mkdir(parents=True, exist_ok=True)
+    # Tests in several processes need the same commit. SQLite has a lock on every platform.
+    with closing(sqlite3.connect(folder / "lock", timeout=BUILD_SECONDS)) as lock:
+        lock.execute("BEGIN EXCLUSIVE")
+        if not built.exists():
+            print(f"Building {revision} in {folder} ...", file=sys.stderr)
+            _run(folder, "tar", "-xf", "-", data=_run(ROOT, "git", "archive", commit))
+            _run(folder, sys.executable, "setup.py", "build_ext", "--inplace")
+            built.touch()
     return Older(commit[:7], folder / "src")
 
 

@@ -29,7 +29,8 @@ RELEASE = "60f7fc7"
 ROOT = Path(__file__).parents[2]
 SECONDS = 40.0
 
-pytestmark = pytest.mark.skipif(not HAS_SIGKILL, reason="no SIGKILL here")
+# The first test compiles the release.
+pytestmark = [pytest.mark.skipif(not HAS_SIGKILL, reason="no SIGKILL here"), pytest.mark.timeout(600)]
 
 
 def source_of(release):

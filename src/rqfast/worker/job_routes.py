@@ -27,10 +27,7 @@ MIN_DELAY, MAX_DELAY = 0.1, 60.0
 
 def has_scheduled(claimed: list[Delivery]) -> bool:
     """Return whether a schedule may have published one of these messages."""
-    for one in claimed:
-        if _schedule_of(one.message) is not None or (one.rest and _has_scheduled(one.rest)):
-            return True
-    return False
+    return any(_schedule_of(one.message) is not None or (one.rest and _has_scheduled(one.rest)) for one in claimed)
 
 
 def _has_scheduled(messages: Sequence[Claimed]) -> bool:
