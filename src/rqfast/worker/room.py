@@ -19,8 +19,8 @@ from .subscription import Subscription
 HORIZON = 0.05
 # Such a message goes back if it has not started after this many seconds.
 MAX_ADAPTIVE_WAIT = 0.1
-# Larger requests are hardly faster.
-MAX_MESSAGES = 1000
+# Larger requests are hardly faster. The messages of a batch of runs cost less, so they are limited later.
+MAX_MESSAGES, MAX_RUN_BATCH_MESSAGES = 1000, 2000
 # With each request, the room grows by at least this many messages. If it is too large, it shrinks by this factor.
 MIN_GROWTH, SHRINK = 16, 0.75
 # Until it is too large for the first time, it grows by this fraction of its size.
@@ -33,7 +33,7 @@ MAX_LIMITS_AGE = 4 * READ_INTERVAL
 # If the handlers will be done within this many seconds, the next request waits for them.
 LINGER = 0.002
 # The same for batches of runs, whose requests take longer.
-RUN_BATCH_LINGER = 0.008
+RUN_BATCH_LINGER = 0.016
 
 # With prefetch=, a message goes back after this part of `visibility`, because another worker may have time for it.
 MAX_WAIT_FRACTION = 1 / 3
@@ -135,6 +135,7 @@ class AdaptiveRoom(Room):
     def __init__(self, subscription: Subscription, concurrency: int, limits: KnownLimits) -> None:
         super().__init__(subscription, concurrency)
         self._limits = limits
+        self._max_messages = MAX_MESSAGES if subscription.run is None else MAX_RUN_BATCH_MESSAGES
         self._room = self._base
         self._taken = 0
         self._has_backlog = self._has_met_end = False
@@ -157,7 +158,7 @@ class AdaptiveRoom(Room):
         return max(self._base, MIN_GROWTH, 0 if self._has_met_end else int(self._room * FIRST_GROWTH))
 
     def _largest(self) -> int:
-        largest = min(HORIZON / max(self.seconds_for(1), 1e-9), MAX_MESSAGES, AHEAD_BYTES / self._mean_bytes)
+        largest = min(HORIZON / max(self.seconds_for(1), 1e-9), self._max_messages, AHEAD_BYTES / self._mean_bytes)
         self.needs_limits = largest >= self._base + 1
         if time.monotonic() - self._limits.read_at > MAX_LIMITS_AGE:
             return 0
