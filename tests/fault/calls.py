@@ -28,8 +28,14 @@ class Call:
 
 
 def rows(q: QueueUnderTest, columns: str = "seq") -> list[tuple[Any, ...]]:
-    """All messages of the queue, by seq."""
-    return q.sql(f"SELECT {columns} FROM {q.table('messages')} ORDER BY seq")
+    """All messages of the queue, by seq. The followers of a run have its lease."""
+    lease = "attempts+(f.seq NOTNULL) attempts, iif(is_held,token,locked_by) locked_by"
+    messages = (
+        f"SELECT m.seq, m.group_id, event, rank, due, headers, error, {lease}, "
+        "iif(is_held,until,lock_expiry) lock_expiry "
+        f"FROM {q.table('messages')} m LEFT JOIN {q.table('following')} f ON f.seq=m.seq"
+    )
+    return q.sql(f"SELECT {columns} FROM ({messages}) ORDER BY seq")
 
 
 def empty(q: QueueUnderTest) -> None:

@@ -41,6 +41,7 @@ COMPOSED: dict[str, set[str]] = {
     "testing/clock.py": {"quote(column)", "quote(inbox.table)"},
     "backends/sqlite/connection.py": {"int(milliseconds)"},
     "backends/sqlite/backup.py": {"_page_size(db)"},  # an integer
+    "soak/effects.py": {"self._name"},  # a fixed text and a number
     "sql/definitions.py": {"statements.opening['object_missing']", "needed"},  # our own SQL with quoted names
 }
 BY_WHAT_IT_MAKES = "inbox/statements.py"

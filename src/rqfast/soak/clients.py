@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import accumulate, count
+from string import ascii_letters
 from typing import Any, TypeVar
 
 import orjson
@@ -87,7 +88,7 @@ class Job:
     @property
     def number(self) -> int:
         """Its number among the processes of its kind. A replacement and a child have the same one."""
-        return int(self.who[1:].partition("-")[0])
+        return int(self.who.lstrip(ascii_letters + "-").partition("-")[0])
 
     @property
     def compresses(self) -> bool:

@@ -38,8 +38,8 @@ class EffectTable:
     def read(self, transport: Transport[Any]) -> list[str]:
         """Return the names in the order of their commits."""
         rows: list[list[Any]] = []
-        select = f"SELECT n, id FROM {self._name} WHERE n > ? ORDER BY n LIMIT {PAGE_ROWS}"
-        while page := Database(transport).query(select, rows[-1][0] if rows else 0):
+        select = f"SELECT n, id FROM {self._name} WHERE n > ? ORDER BY n LIMIT ?"
+        while page := Database(transport).query(select, rows[-1][0] if rows else 0, PAGE_ROWS):
             rows += page
         return [name for _, name in rows]
 
