@@ -161,15 +161,15 @@ def test_a_dropped_index_never_makes_a_false_success(
     assert rows(q, "seq, locked_by, attempts, lock_expiry") != before, f"told {answer!r}, nothing was done"
 
 
-@pytest.mark.parametrize("view_name", ["any", "high", "served", "stamped", "leasing", "taken"])
+@pytest.mark.parametrize("view_name", ["any", "high", "served", "served to a run", "leasing", "taken"])
 def test_a_dropped_view_stops_claims_and_takes_no_message(q: FaultyQueue, view_name: str) -> None:
     view = q.open()
     view.publish(GROUP, 0, priority=2)
-    q.execute(f"DROP VIEW {q.table(view_name)}")
-    claim = {"stamped": view.claim_run, "served": partial(view.claim_many, limit=2)}.get(view_name, view.claim)
+    q.execute(f"DROP VIEW {q.table(view_name.split()[0])}")
+    claim = {"served to a run": view.claim_run, "served": partial(view.claim_many, limit=2)}.get(view_name, view.claim)
     error = raises_at_once(rqfast.SchemaError, lambda: claim("w", min_priority=int(view_name == "high")))
     # The other views are read by a statement with RETURNING, which v8 skips.
-    assert ("nothing was applied" in str(error)) == (view_name in ("any", "high"))
+    assert ("nothing was applied" in str(error)) == (view_name in ("any", "high", "served to a run"))
     assert rows(q, "locked_by, attempts") == [(None, 0)]
     assert view.publish(GROUP, 1) == rows(q)[-1][0]
 
