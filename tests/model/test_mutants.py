@@ -442,13 +442,15 @@ TIMERS: dict[str, list[Edit]] = {
 ENDED = re.compile(r"g\.turn=j\.value->>\d")
 RUNS: dict[str, list[Edit]] = {
     "a run takes what is not due": [Edit("run_pick", "due>t OR ", "")],
-    "a run goes on behind what is not due": [Edit("run_pick", "ROWS UNBOUNDED PRECEDING) y", "ROWS CURRENT ROW) y")],
+    "a run continues past a message that is not due": [
+        Edit("run_pick", "ROWS UNBOUNDED PRECEDING) y", "ROWS CURRENT ROW) y")
+    ],
     "a run takes one message more": [Edit("run_pick", "LIMIT min(", "LIMIT 1+min(")],
     "a run ignores the rank": [Edit("run_pick", "rank,due,seq LIMIT", "due,seq LIMIT")],
     "a run costs no attempt": [Edit("run_claim", ", attempts=attempts+1", "")],
     "a run takes what another claim of its request took": [Edit("run_start", f" AND (lock_expiry<{T}) IS NOT 0", "")],
     "a run takes a group that was served before": [Edit("run_start", re.compile(r" AND turn=\(.*?\)"), "")],
-    "a run lasts for ever": [Edit("run_claim", "token,until", "token,9e15")],
+    "the lease of a run never ends": [Edit("run_claim", "token,until", "token,9e15")],
     "a run does not say in what order it comes": [
         Edit("run_claim", "FROM json_each(", "FROM (SELECT value FROM json_each("),
         Edit("run_claim", "head=seq))", "head=seq)) ORDER BY value LIMIT 99)"),
@@ -619,7 +621,7 @@ FOLLOWERS: dict[str, list[Edit]] = {
     "followers lose their attempt": [Edit("followers_lease", "attempts+1", "attempts")],
     "followers get no lease": [Edit("followers_lease", HEAD_HOLDS, "0")],
     "followers keep a lease that their head has lost": [Edit("followers_lease", HEAD_HOLDS, "1")],
-    "the leases of followers last for ever": [Edit("followers_lease", "OLD.until", "9e15")],
+    "the leases of followers never end": [Edit("followers_lease", "OLD.until", "9e15")],
     "followers come back after their ack": [Edit("followers_lease", "WHERE (SELECT 1", "WHERE 1 OR (SELECT 1")],
     "ordered acks are never lost": [Edit("run_ordered_verdict", "WHERE NOT EXISTS", "WHERE 0 AND NOT EXISTS")],
     "ordered acks of followers are lost": [Edit("run_ordered_verdict", HEAD_HOLDS, "0")],

@@ -57,8 +57,8 @@ class DeepGroups:
             self._is_over = 2 * handler_seconds / self._messages < (time.monotonic() - self._started) / MIN_CLAIMS
         if self._is_over:
             log.warning(
-                "%s: is held back by %s with a backlog, because each claim takes only one message of a group; pass "
-                "run=%d to claim many at once",
+                "%s: a backlog in %s slows this subscription, because each claim takes only one message of a group; "
+                "pass run=%d to claim many at once",
                 self._subscription.name,
                 "one group" if len(self._groups) == 1 else f"{len(self._groups)} groups",
                 batch or 100,

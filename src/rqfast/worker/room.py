@@ -19,7 +19,7 @@ from .subscription import Subscription
 HORIZON = 0.05
 # Such a message goes back if it has not started after this many seconds.
 MAX_ADAPTIVE_WAIT = 0.1
-# Larger requests are hardly faster. The messages of a batch of runs cost less, so they are limited later.
+# Larger requests are hardly faster. Batches of runs have a higher limit, because each message costs less.
 MAX_MESSAGES, MAX_RUN_BATCH_MESSAGES = 1000, 2000
 # With each request, the room grows by at least this many messages. If it is too large, it shrinks by this factor.
 MIN_GROWTH, SHRINK = 16, 0.75
@@ -210,7 +210,7 @@ def make_room(subscription: Subscription, concurrency: int, visibility: float, l
     if subscription.prefetch:
         return FixedRoom(subscription, concurrency, visibility)
     # A run is already claimed ahead, unless it goes to the handler in one call.
-    has_calls_ahead = subscription.run is not None and subscription.batch is None
-    if subscription._adapts and subscription.max_attempts != 1 and concurrency > 1 and not has_calls_ahead:
+    is_plain_run = subscription.run is not None and subscription.batch is None
+    if subscription._adapts and subscription.max_attempts != 1 and concurrency > 1 and not is_plain_run:
         return AdaptiveRoom(subscription, concurrency, limits)
     return Room(subscription, concurrency)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import math
 from collections import deque
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from .._core import has_expired
@@ -155,8 +156,8 @@ class RunBatch:
             ack.is_watched = False
         return ack.refusal
 
-    async def _save_in_order(self, part: list[Delivery], results: Any) -> None:
-        """Save an outcome for each message. One that is no plain ack commits by itself, after those before it."""
+    async def _save_in_order(self, part: list[Delivery], results: Sequence[Any]) -> None:
+        """Save an outcome for each message. Anything but a plain ack has its own commit, after earlier ones."""
         runs: dict[str, deque[tuple[Delivery, Outcome]]] = {}
         for delivery, result in zip(part, results, strict=True):
             runs.setdefault(delivery.group_id, deque()).append((delivery, result))

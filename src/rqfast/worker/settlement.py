@@ -228,7 +228,7 @@ class Settler:
         error = _cancelled() if future.cancelled() else future.exception()
         failures = future.result() if has_list and error is None else repeat(error)
         if type(failures) is list and len(failures) > len(deliveries) > 0:
-            # The acks of a run succeed in order, so the last one speaks for all.
+            # The acks of a run succeed in order, so the result of the last one applies to the whole run.
             failures = [failures[end - 1] for end in accumulate(one.size for one in deliveries)]
         is_rolled_back = bool(deliveries) and type(deliveries[0].outcome) is BatchAck and any(failures)
         unsettled = []

@@ -213,7 +213,8 @@ class QueueSource(MessageSource):
 
     async def _claim(self, limit: int, min_priority: int, waits: bool, is_ahead: bool) -> list[Lease[Any]]:
         claims = self._claims(limit, min_priority, is_ahead)
-        is_ahead = is_ahead and not 0 < claims[0].runs <= MAX_LARGE  # So few heads cannot be too many.
+        # A claim of at most MAX_LARGE runs cannot get too many large heads, so it skips that check.
+        is_ahead = is_ahead and not 0 < claims[0].runs <= MAX_LARGE
         futures = [self._api.claim(claim, waits=waits, is_ahead=is_ahead) for claim in claims]
         waiting = self._waiting = list(claims) if waits else []
         if len(waiting) > 1:
