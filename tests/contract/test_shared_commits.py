@@ -35,10 +35,10 @@ def publishing(own: str, n: int, other: int | None = None, **options: Any) -> St
     return lambda t: t.publish(f"g{n}", n, with_statements=[insert], **options)
 
 
-def publishing_slowly(own: str) -> Step:
-    """A publish that inserts the row 0, and keeps the database busy until other calls wait."""
-    numbers = "WITH RECURSIVE c(i) AS (SELECT 0 UNION ALL SELECT i+1 FROM c WHERE i<2000000) SELECT min(i) FROM c"
-    return lambda t: t.publish("g0", 0, with_statements=[[f"INSERT INTO {own}(n) {numbers}"]])
+def publishing_slowly(own: str, n: int) -> Step:
+    """A publish that inserts the row `n`. Whichever of them is first keeps the database busy until the others wait."""
+    numbers = f"WITH RECURSIVE c(i) AS (SELECT {n} UNION ALL SELECT i+1 FROM c WHERE i<200000) SELECT min(i) FROM c"
+    return lambda t: t.publish(f"g{n}", n, with_statements=[[f"INSERT INTO {own}(n) {numbers}"]])
 
 
 def published(q: Queue) -> list[int]:
@@ -52,7 +52,7 @@ def written(q: Queue, own: str) -> list[int]:
 def test_calls_with_statements_share_commits(q: Queue, own: str) -> None:
     q.open()
     before = q.entries()
-    seqs = at_once(q, [publishing_slowly(own), *(publishing(own, n) for n in range(1, CALLS))])
+    seqs = at_once(q, [publishing_slowly(own, n) for n in range(CALLS)])
     assert q.entries() - before <= CALLS // 2
     assert sorted(seqs) == list(range(1, CALLS + 1))
     assert written(q, own) == published(q) == list(range(CALLS))
