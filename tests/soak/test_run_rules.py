@@ -12,6 +12,7 @@ import pytest
 
 import rqfast
 from rqfast.soak.checker import check
+from rqfast.soak.coverage import Coverage, measure_coverage
 from rqfast.soak.events import has_zstd, order_lines
 from rqfast.soak.journal import CLAIM_RUN, DONE, EFFECTS, LOST, SECOND, UNKNOWN, Call, Held, Sent, Settled
 from rqfast.soak.timelines import QueueHistory
@@ -44,6 +45,9 @@ class Story:
 
     def commit(self, *seqs: int, result: str = DONE) -> Story:
         return self.settle("ack_many", *seqs, result=result, has_effects=True)
+
+    def coverage(self) -> Coverage:
+        return measure_coverage(QueueHistory(self._calls))
 
     def broken(self, effects: str) -> set[str]:
         """Return the violated rules, if the table has a row for each of these digits."""
@@ -85,6 +89,12 @@ def test_messages_behind_a_retried_one_go_back_without_an_attempt(attempts: tupl
 def test_extending_one_lease_extends_the_run() -> None:
     story = Story().claim(1, 2, 3).settle("extend", 1, seconds=20).commit(1).wait(10)
     assert "early" in story.commit(2, result=LOST).broken("1")
+
+
+def test_a_take_over_ends_when_the_first_message_of_the_run_is_claimed_again() -> None:
+    story = Story().claim(1, 2, 3).commit(1).wait(5).claim(2, attempts=(2,)).commit(2)
+    coverage = story.wait(60).claim(3, attempts=(2,)).commit(3).coverage()
+    assert (coverage.taken_over, round(coverage.longest_take_over)) == (2, 2)
 
 
 @pytest.mark.skipif(not has_zstd(), reason="needs zstd")

@@ -47,7 +47,7 @@ class Coverage:
         unavailable: calls that reported that nothing was applied.
         cut: calls that a kill interrupted.
         unknown: calls with an unknown result, by name.
-        longest_take_over: from the end of a lapsed lease to the next lease of the message (seconds).
+        longest_take_over: from the end of a lapsed lease or run to the next lease of its first message (seconds).
         longest_pause: the longest time without any successful call (seconds).
         longest_call: the longest call that is not a claim (seconds).
         bulk_messages: messages of bulk producers, seen in the queue.
@@ -122,6 +122,14 @@ def _measure_publishes(message: MessageHistory, coverage: Coverage) -> None:
             outcomes.not_applied += sent.trial not in delivered
 
 
+def _is_first_of_group(lease: ObservedLease) -> bool:
+    """Return whether the messages before it in its run are certainly gone. Otherwise it has to wait for them."""
+    return all(
+        any(one.result == DONE and one.kind in ("ack", "dead_letter") for one in before.settlements)
+        for before in lease.run[: lease.place]
+    )
+
+
 def _measure_lease(
     lease: ObservedLease, following: ObservedLease | None, coverage: Coverage, killed: Collection[str], *, is_left: bool
 ) -> None:
@@ -134,7 +142,8 @@ def _measure_lease(
         if following is not None:
             coverage.taken_over += 1
             coverage.orphans += lease.call.who in killed
-            coverage.longest_take_over = max(coverage.longest_take_over, (following.since - end) / SECOND)
+            if _is_first_of_group(lease):
+                coverage.longest_take_over = max(coverage.longest_take_over, (following.since - end) / SECOND)
     for one in lease.settlements:
         if one.is_implied:
             coverage.returned += one.kind == "unclaim" and one.result == DONE
