@@ -154,7 +154,8 @@ class TaskCalls(DirectCalls):
         call = self._call(delivery)
         # A task that is cancelled before its first step would never reach `finally`.
         call.send(None)
-        self._task = asyncio.Task(call, loop=self._loop, context=self._context.copy())
+        # Without a name, asyncio takes the time to format one.
+        self._task = asyncio.Task(call, loop=self._loop, name="rqfast handler", context=self._context.copy())
 
     async def _call(self, delivery: Delivery) -> None:
         following = None

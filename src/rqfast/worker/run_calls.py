@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections import deque
 from typing import TYPE_CHECKING
 
-from .delivery import Delivery
+from .delivery import Claimed, Delivery
 from .direct_calls import DirectCalls
 from .handler import HandlerRunner
 from .outcomes import ACK, is_plain_ack
@@ -31,7 +32,10 @@ class RunCalls:
         self._direct = direct
         self._current = head
         self._rest, head.rest = deque(head.rest), ()
-        self._acks: deque[Delivery] = deque()
+        self._lock = threading.Lock()
+        self._acks: list[Delivery] = []
+        self._behind_last_ack: list[Claimed] = []
+        self._has_hooks = consumer.events.has_hooks
         self._last_ack: Delivery | None = None
         self._is_late = False
 
@@ -69,8 +73,15 @@ class RunCalls:
         return self._next()
 
     def add_directly(self, delivery: Delivery, notifies: bool = False) -> None:
-        """See `Acks`."""
-        self._acks.append(delivery)
+        """See `Acks`. One delivery stands for all bare acks in a row, so that the others are freed at once."""
+        with self._lock:
+            if self._acks and not self._has_hooks and (last := self._acks[-1]).outcome is delivery.outcome is ACK:
+                self._behind_last_ack.append(delivery.message)
+                last.duration += (delivery.duration - last.duration) / (1 + len(last.rest))
+                self._consumer.active.discard(delivery)
+            else:
+                delivery.rest = self._behind_last_ack = []
+                self._acks.append(delivery)
 
     async def _handle(self, waited: float) -> bool:
         """Handle the current message, and perhaps later ones. Return False if the rest went back or was lost."""
@@ -106,13 +117,8 @@ class RunCalls:
         self._save_acks()
 
     def _save_acks(self) -> None:
-        acks = [self._acks.popleft() for _ in range(len(self._acks))]
-        if acks[1:] and not self._consumer.events.has_hooks and all(one.outcome is ACK for one in acks):
-            # The first one stands for all, which saves time for each message.
-            acks[0].duration = sum([one.duration for one in acks]) / len(acks)
-            acks[0].rest = [one.message for one in acks[1:]]
-            self._consumer.active.difference_update(acks[1:])
-            del acks[1:]
+        with self._lock:
+            acks, self._acks = self._acks, []
         for delivery in acks:
             self._settler.add(delivery)
             self._last_ack = delivery
