@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+import time
 from collections import Counter, defaultdict
 
 import pytest
@@ -214,6 +215,68 @@ def test_an_expired_message_of_a_batch_reaches_no_handler():
             await test.advance(20)
             assert [(one.event, one.reason) for one in await test.transport.dead_letters()] == [(5, "expired")]
         assert seen == [0, 1, 2, 3, 0, 1, 2, 3, 4, 6, 7]
+
+    run(scenario())
+
+
+def test_a_message_that_expires_after_its_claim_reaches_no_handler(place):
+    async def scenario():
+        class Slow(Hooks):
+            def claimed(self, event):
+                if event.seq == seqs[0]:
+                    time.sleep(1.5)
+
+        worker, seen = place.worker(hooks=[Slow()]), []
+
+        @worker.subscriber(batch=4, run=4, max_attempts=3, dead_letter=True)
+        async def handle(numbers: list[int]):
+            seen.extend(numbers)
+
+        async with place.connect() as transport:
+            seqs = await transport.publish_many(Message("g", n, expires=1 if n == 2 else None) for n in range(4))
+            await worker.serve(burst=True)
+            assert [(one.event, one.reason) for one in await transport.dead_letters()] == [(2, "expired")]
+        assert seen == [0, 1, 3]
+
+    run(scenario())
+
+
+def test_a_message_without_attempts_left_reaches_no_handler(place):
+    async def scenario():
+        worker, seen = place.worker(), []
+
+        @worker.subscriber(batch=8, run=4, max_attempts=2, dead_letter=True)
+        async def handle(numbers: list[int]):
+            seen.extend(numbers)
+
+        await fill(place, 8, 2)
+        async with place.connect() as transport:
+            for _ in range(2):
+                await transport.nack(await transport.claim(prefix="g0"))
+            await worker.serve(burst=True)
+            assert [one.event for one in await transport.dead_letters()] == [0]
+        assert by_group(seen, 2) == [[2, 4, 6], [1, 3, 5, 7]]
+
+    run(scenario())
+
+
+def test_a_stop_ends_the_search_for_a_failing_message(place):
+    async def scenario():
+        worker, sizes = place.worker(), []
+
+        @worker.subscriber(batch=20, run=20)
+        async def handle(numbers: list[int]):
+            sizes.append(len(numbers))
+            worker.stop()
+            await asyncio.sleep(0.1)
+            raise ValueError("one of them")
+
+        await fill(place, 20, 1)
+        await worker.serve()
+        async with place.connect() as transport:
+            left = await transport.claim_run(limit=20)
+        assert sizes == [20]
+        assert [(one.event, one.attempts) for one in left] == [(n, 1) for n in range(20)]
 
     run(scenario())
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from rqfast import Ack, Context, Dead, Drop, Retry, RetryAfter, Worker, connect_async
+from rqfast import Ack, Context, Dead, Drop, Hooks, Retry, RetryAfter, Worker, connect_async
 from rqfast.testing import TestWorker
 from tests.devserver import DevServer
 from tests.subscriptions.place import Place, run, serving, until
@@ -234,3 +234,25 @@ def test_acks_are_repeated_after_an_outage(tmp_path: Path, caplog: pytest.LogCap
 
     with DevServer(tmp_path / "dev.db") as server:
         run(scenario(server))
+
+
+def test_hooks_see_each_message_of_a_run_settled(place: Place) -> None:
+    async def scenario() -> None:
+        settled: list[int] = []
+
+        class Ends(Hooks):
+            def settled(self, event: Any) -> None:
+                settled.append(event.seq)
+
+        worker = place.worker(hooks=[Ends()])
+
+        @worker.subscriber(run=50)
+        async def handle(number: int) -> None:
+            pass
+
+        async with place.connect() as transport:
+            seqs = await transport.publish_many(("g", n) for n in range(120))
+        await worker.serve(burst=True)
+        assert settled == list(seqs)
+
+    run(scenario())
