@@ -37,7 +37,8 @@ def publishing(own: str, n: int, other: int | None = None, **options: Any) -> St
 
 def publishing_slowly(own: str, n: int) -> Step:
     """A publish that inserts the row `n`. Whichever of them is first keeps the database busy until the others wait."""
-    numbers = f"WITH RECURSIVE c(i) AS (SELECT {n} UNION ALL SELECT i+1 FROM c WHERE i<200000) SELECT min(i) FROM c"
+    rows = 2_000_000 // CALLS  # All calls together must stay far below `busy_timeout`.
+    numbers = f"WITH RECURSIVE c(i) AS (SELECT {n} UNION ALL SELECT i+1 FROM c WHERE i<{rows}) SELECT min(i) FROM c"
     return lambda t: t.publish(f"g{n}", n, with_statements=[[f"INSERT INTO {own}(n) {numbers}"]])
 
 
