@@ -35,7 +35,6 @@ class RunCalls:
         self._lock = threading.Lock()
         self._acks: list[Delivery] = []
         self._behind_last_ack: list[Claimed] = []
-        self._has_hooks = consumer.events.has_hooks
         self._last_ack: Delivery | None = None
         self._is_late = False
 
@@ -73,9 +72,10 @@ class RunCalls:
         return self._next()
 
     def add_directly(self, delivery: Delivery, notifies: bool = False) -> None:
-        """See `Acks`. One delivery stands for all bare acks in a row, so that the others are freed at once."""
+        """See `Acks`. Unless hooks must see each one, consecutive acks share a delivery, which frees the others."""
         with self._lock:
-            if self._acks and not self._has_hooks and (last := self._acks[-1]).outcome is delivery.outcome is ACK:
+            last = self._acks[-1] if self._acks else None
+            if last and last.outcome is ACK and delivery.outcome is ACK and not self._consumer.events.has_hooks:
                 self._behind_last_ack.append(delivery.message)
                 last.duration += (delivery.duration - last.duration) / (1 + len(last.rest))
                 self._consumer.active.discard(delivery)
