@@ -58,17 +58,24 @@ def test_messages_are_handled_without_an_optional_read(proxy, read, fault):
         else:
             proxy.answer(200, b'{"results":[{"error":"no such table: x"}]}', contains(read), count=1000)
 
+    async def publish(queue):
+        seen.clear()
+        await queue.publish_many((f"a{n}", n) for n in range(100))
+
     async def handle_a_round(queue):
         """Return whether the read was broken before the round."""
         was_broken = any(one.fault.name != "PASS" for one in proxy.seen(contains(read)))
-        seen.clear()
-        await queue.publish_many((f"a{n}", n) for n in range(100))
+        await publish(queue)
         await until(lambda: len(seen) == 100, "all messages")
         return was_broken
 
     async def scenario():
-        async with connect_async(proxy.url, discover=False) as queue, serving(worker):
-            # A worker reads the limits once its handlers seem quick. On a busy machine, that takes more rounds.
-            await until(lambda: handle_a_round(queue), "a round after the read")
+        async with connect_async(proxy.url, discover=False) as queue:
+            await publish(queue)
+            async with serving(worker):
+                await until(lambda: len(seen) == 100, "the backlog")
+                # A worker reads the limits once its handlers seem quick. On a busy machine, that takes more rounds.
+                await until(lambda: handle_a_round(queue), "a round after the read")
+        assert proxy.seen(contains(read))[-1].fault.name != "PASS"
 
     run(scenario())
