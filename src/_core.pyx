@@ -40,6 +40,9 @@ cdef object _loads = orjson.loads
 cdef object _Fragment = orjson.Fragment
 
 include "core/json_numbers.pxi"
+include "core/iso_times.pxi"
+include "core/json_values.pxi"
+include "core/columns.pxi"
 include "core/wire.pxi"
 include "core/compression.pxi"
 include "core/lease.pxi"

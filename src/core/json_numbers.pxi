@@ -3,7 +3,6 @@
 # orjson reads an integer beyond 64 bits as a float, and refuses to write one. Only values with such an integer take
 # the slower ways in this file.
 
-import dataclasses
 import json
 import sys
 from enum import Enum
@@ -38,51 +37,13 @@ def load_json(text, /):
         raise ValueError("the JSON text is nested too deeply") from None
 
 
-cpdef bytes dump_json(object value):
-    """Return a value as JSON text. Integers keep their digits, also beyond 64 bits. A Decimal becomes text."""
-    try:
-        return _dumps(value, _convert)
-    except TypeError as error:
-        if error.__cause__ is not None and "not JSON serializable" in str(error):
-            # orjson hides why the conversion failed.
-            raise TypeError(str(error.__cause__)) from error.__cause__
-        if "64-bit" not in str(error):
-            raise
-    try:
-        return _dumps(_with_integers_as_text(value, 0), _convert)
-    except ValueError as error:
-        # Python limits the number of digits that it converts.
-        raise TypeError(str(error)) from None
-
-
-def _json_form(value):
-    # Convert a value that orjson does not know.
-    if hasattr(value, "model_dump_json"):
-        return _Fragment(_encoded_by_user(value.model_dump_json(), False))
-    if _is_instance(value, "decimal", "Decimal"):
-        return str(value)
-    if _is_instance(value, "numpy", "generic") and value.dtype.kind in "biuf":
-        # `item` would turn the float32 0.1 into 0.10000000149011612.
-        return float(str(value)) if value.dtype.kind == "f" else value.item()
-    if _is_instance(value, "numpy", "ndarray"):
-        return list(value) if value.ndim else value[()]
-    if _is_instance(value, "msgspec", "Struct"):
-        return _Fragment(sys.modules["msgspec"].json.encode(value))
-    raise TypeError(f"Type is not JSON serializable: {type(value).__name__}")
-
-
-cdef object _convert = _json_form
-
-
-cdef bint _is_instance(object value, str module, str name) except -1:
-    # A module that was not imported has no instances.
-    return isinstance(value, getattr(sys.modules.get(module), name, ()))
-
-
 def json_value_end(bytes text not None, Py_ssize_t start):
     """Return where the JSON value at `start` ends, or -1 if the text ends first. The value is not validated."""
-    cdef const char* data = text
-    cdef Py_ssize_t size = len(text), at = start, depth = 0
+    return _value_end(text, len(text), start)
+
+
+cdef Py_ssize_t _value_end(const char* data, Py_ssize_t size, Py_ssize_t start) noexcept:
+    cdef Py_ssize_t at = start, depth = 0
     while 0 <= at < size:
         if data[at] == c'"':
             at += 1
@@ -166,8 +127,4 @@ cdef object _with_integers_as_text(object value, int depth):
         return {name: _with_integers_as_text(item, depth + 1) for name, item in value.items()}
     if isinstance(value, list) or type(value) is tuple:
         return [_with_integers_as_text(item, depth + 1) for item in value]
-    if dataclasses.is_dataclass(type(value)):
-        has_slots = "__slots__" in vars(type(value))
-        names = [one.name for one in dataclasses.fields(value)] if has_slots else vars(value)
-        return {name: _with_integers_as_text(getattr(value, name), depth + 1) for name in names if name[:1] != "_"}
     return value

@@ -40,17 +40,9 @@ cpdef str check_id(value, str argument):
 cdef bytes _encoded(object event, object encode):
     if type(event) is bytes:
         return _checked_json(<bytes>event)
-    if encode is not None:
-        return _encoded_by_user(encode(event))
-    if type(event) not in _PLAIN and hasattr(event, "model_dump_json"):
-        return _encoded_by_user(event.model_dump_json(), False)
-    try:
-        return dump_json(event)
-    except TypeError as error:
-        raise TypeError(f"event cannot be stored as JSON: {error}; the option encode= can convert it") from error
-
-
-cdef tuple _PLAIN = (dict, list, str, int, float, bool, type(None))
+    if type(event) is JsonText:
+        return (<JsonText>event).data
+    return _event_json(event) if encode is None else _encoded_by_user(encode(event))
 
 
 cdef bytes _checked_json(bytes data):

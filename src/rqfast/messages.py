@@ -53,6 +53,8 @@ class Message:
 
 # What `publish_many` accepts: a Message, or (group_id, event[, priority]).
 PublishItem = Message | tuple[str, Any] | tuple[str, Any, int]
+# How it finds the group, the key or the deduplication id of a table's row: the name of a field, or a function.
+RowField = str | Callable[[Any], object]
 
 
 @loads_old_pickles

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from traceback import format_exception
 from types import TracebackType
@@ -146,3 +147,9 @@ def rate(number: float, seconds: float) -> str:
     """Return how many there were per second."""
     value = number / max(seconds, 1e-9)
     return f"{value:,.0f}/s" if value >= 10 else f"{value:,.1f}/s"
+
+
+def listed(names: Iterable[str]) -> str:
+    """Return names for an error message, shortened."""
+    text = ", ".join(names)
+    return text if len(text) <= 300 else text[:300] + ".."

@@ -2,6 +2,7 @@
 
 from array import array
 from collections.abc import AsyncIterator, Iterator
+from datetime import date
 from typing import Any
 
 import pytest
@@ -148,3 +149,13 @@ def test_what_the_iterable_publishes_itself_is_in_as_well(q: Queue) -> None:
 
     view.publish_many(items())
     assert drain(view) == {"inner": list(range(5)), "outer": list(range(5))}
+
+
+@pytest.mark.parametrize("options", [{}, {"atomic": True}, {"resume": "orders"}], ids=["plain", "atomic", "resume"])
+def test_the_rows_of_a_table(q: Queue, options: dict[str, Any]) -> None:
+    view = q.open()
+    rows = [{"customer": n % 2, "order": n % 5, "day": date(2026, 1, 1 + n)} for n in range(6)]
+    seqs = view.publish_many(rows, group="customer", key="order", dedup_id=lambda row: row["order"], **options)
+    assert seqs[5] == seqs[0] and [one.seq for one in view.find("3")] == [seqs[3]]
+    events = [row | {"day": str(row["day"])} for row in rows[:5]]
+    assert drain(view) == {"0": events[::2], "1": events[1::2]}

@@ -17,13 +17,14 @@ LAYERS = [
     {"observe"},
     {"worker"},
     {"transport"},
-    {"inbox", "verify", "hub"},
+    {"inbox", "verify", "hub", "tables"},
     {"dispatch"},
     {"backends"},
     {"options", "group_filter", "schedules", "hooks", "database_url", "error_kinds"},
     {"sql", "text", "units", "redaction", "validation", "messages", "call_future"},
     {"_core"},
-    {"errors"},
+    {"json_forms"},
+    {"errors", "model_json"},
     {"old_forms"},
 ]
 DEPTH = {name: depth for depth, layer in enumerate(LAYERS) for name in layer}

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterable, Callable, Generator, Iterable, Mappin
 from datetime import timedelta, tzinfo
 from functools import cached_property, partial
 from types import TracebackType
-from typing import Any, Generic, Literal, Self, TypeAlias, TypeVar
+from typing import Any, Generic, Literal, Self, TypeAlias, TypeVar, overload
 
 from .. import validation
 from .._core import EXTEND, Claim, Lease, Settlement, Stream, Transaction
@@ -33,6 +33,7 @@ from ..messages import (
     ImportInfo,
     Limit,
     PublishItem,
+    RowField,
     ScheduleInfo,
     Stats,
     Step,
@@ -201,6 +202,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         self._dispatcher.check_loop()
         return self._dispatcher.run(self._outgoing.run, self._outgoing.flush(self._outgoing.own_stream()))
 
+    @overload
     def publish_many(
         self,
         iterable: Iterable[PublishItem] | AsyncIterable[PublishItem],
@@ -209,13 +211,39 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         with_statements: Iterable[Sequence[Any]] = (),
         resume: str | None = None,
         progress: Callable[[int], object] | None = None,
+    ) -> CallFuture[array[int]]: ...
+    @overload
+    def publish_many(
+        self,
+        iterable: object,
+        *,
+        atomic: bool = False,
+        with_statements: Iterable[Sequence[Any]] = (),
+        resume: str | None = None,
+        progress: Callable[[int], object] | None = None,
+        group: RowField,
+        key: RowField | None = None,
+        dedup_id: RowField | None = None,
+    ) -> CallFuture[array[int]]: ...
+    def publish_many(
+        self,
+        iterable: Any,
+        *,
+        atomic: bool = False,
+        with_statements: Iterable[Sequence[Any]] = (),
+        resume: str | None = None,
+        progress: Callable[[int], object] | None = None,
+        group: RowField | None = None,
+        key: RowField | None = None,
+        dedup_id: RowField | None = None,
     ) -> CallFuture[array[int]]:
-        """See `Transport.publish_many`. It also accepts async iterables. Use one for a source that waits.
+        """See `Transport.publish_many`. It also accepts async iterables and cursors. Use one for a source that waits.
 
         If it is cancelled, a note of the `CancelledError` says how many rows are stored.
         """
         with self._hooks.many() if self._hooks else UNOBSERVED as sending:
             validation.validate_publish_many(atomic, with_statements, resume, progress)
+            iterable = self._operations.items(iterable, group, key, dedup_id)
             if atomic:
                 return sending.follow(self._publish_atomic(sending.messages(iterable), with_statements, progress))
             dispatcher, outgoing = self._dispatcher, self._outgoing

@@ -19,7 +19,7 @@ from ..dispatch.publish_many import MAX_SIZE, Resume
 from ..errors import ConfigError, InvalidMessage, LeaseLost, RqfastError
 from ..group_filter import GroupFilter
 from ..inbox.publish import PreparedRow, prepare_row
-from ..messages import Message
+from ..messages import Message, RowField
 from ..options import TransportOptions, default_worker_id
 from ..sql.names import check_queue
 from ..sql.user_statements import NamedStatement, check_statements, name_statements
@@ -111,10 +111,21 @@ class OperationFactory:
             argument = getattr(error, "argument", "")
             raise InvalidMessage(f"item {position}: {error}", argument, position) from error
         raise InvalidMessage(
-            f"item {position} must be a Message or a tuple (group_id, event[, priority]), got {type(item).__name__}",
+            f"item {position} must be a Message or a tuple (group_id, event[, priority]), got {type(item).__name__}; "
+            "for the rows of a table, pass group=",
             "iterable",
             position,
         )
+
+    def items(self, source: Any, group: RowField | None, key: RowField | None, dedup_id: RowField | None) -> Any:
+        """Return the items of a `publish_many`. With `group`, they are made from the rows of a table."""
+        if group is None:
+            if key is not None or dedup_id is not None:
+                raise InvalidMessage("key= and dedup_id= name fields of rows, so they need group=", "group")
+            return source
+        from ..tables.rows import RowMessages
+
+        return RowMessages(group, key, dedup_id, encodes=self._encode is None).of(source)
 
     def row_stream(self, outgoing: Outgoing, add_headers: Callable[[Any], Any] | None) -> _core.RowStream:
         """Return a stream for the items of a `publish_many`."""

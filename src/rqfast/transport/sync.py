@@ -11,7 +11,7 @@ from concurrent import futures
 from datetime import timedelta, tzinfo
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, Literal, Self
+from typing import Any, Generic, Literal, Self, overload
 
 from .. import validation
 from .._core import Lease, Operation, ResultSlot, Settlement, Transaction, collect_results
@@ -32,6 +32,7 @@ from ..messages import (
     ImportInfo,
     Limit,
     PublishItem,
+    RowField,
     ScheduleInfo,
     Stats,
     Step,
@@ -259,6 +260,7 @@ class Transport(Generic[T], metaclass=TransportType):
                 self._dispatcher.check_thread()
             outgoing.run(outgoing.flush(outgoing.own_stream()))
 
+    @overload
     def publish_many(
         self,
         iterable: Iterable[PublishItem],
@@ -267,6 +269,31 @@ class Transport(Generic[T], metaclass=TransportType):
         with_statements: Iterable[Sequence[Any]] = (),
         resume: str | None = None,
         progress: Callable[[int], object] | None = None,
+    ) -> array[int]: ...
+    @overload
+    def publish_many(
+        self,
+        iterable: object,
+        *,
+        atomic: bool = False,
+        with_statements: Iterable[Sequence[Any]] = (),
+        resume: str | None = None,
+        progress: Callable[[int], object] | None = None,
+        group: RowField,
+        key: RowField | None = None,
+        dedup_id: RowField | None = None,
+    ) -> array[int]: ...
+    def publish_many(
+        self,
+        iterable: Any,
+        *,
+        atomic: bool = False,
+        with_statements: Iterable[Sequence[Any]] = (),
+        resume: str | None = None,
+        progress: Callable[[int], object] | None = None,
+        group: RowField | None = None,
+        key: RowField | None = None,
+        dedup_id: RowField | None = None,
     ) -> array[int]:
         """Publish messages in order and return their ids, as an array of type 'q'.
 
@@ -275,13 +302,18 @@ class Transport(Generic[T], metaclass=TransportType):
         exception says how many rows are stored.
 
         Args:
-            iterable: `Message` objects, or tuples `(group_id, event)` or `(group_id, event, priority)`.
+            iterable: `Message` objects, or tuples `(group_id, event)` or `(group_id, event, priority)`. With `group`,
+                a frame of pandas or polars, an Arrow table or stream, a `ParquetFile`, a cursor, or an iterable of
+                records or of tables.
             atomic: Publish all messages in one transaction or none. They must fit into one request: `max_batch`
                 messages and 1 MiB.
             with_statements: Only with `atomic`. Your own SQL statements, which commit with the messages. See `publish`.
             resume: A name under which the queue stores how far this input has come. The same call again skips the
                 rows that are stored, and returns only the ids of the others. 1 to 1,024 bytes in UTF-8.
             progress: Is called in this thread with the number of stored rows, including those that `resume` skips.
+            group: Each row is an event, and this field has its group. It can also be a function of the row. A group is
+                text, a whole number or a UUID.
+            key, dedup_id: Only with `group`. They give the key and the deduplication id of a row in the same way.
 
         Raises:
             PublishIncomplete: It stopped half-way. The error says which messages were published, and its
@@ -290,9 +322,11 @@ class Transport(Generic[T], metaclass=TransportType):
 
         Example:
             >>> t.publish_many(((order["customer"], order) for order in orders), resume="orders-2026-03")
+            >>> t.publish_many(frame, group="customer_id", key="order_id")
         """
         with self._hooks.many() if self._hooks else UNOBSERVED as sending:
             validation.validate_publish_many(atomic, with_statements, resume, progress)
+            iterable = self._operations.items(iterable, group, key, dedup_id)
             if atomic:
                 return sending.done(
                     reported(self._publish_atomic(sending.messages(iterable), with_statements), progress)

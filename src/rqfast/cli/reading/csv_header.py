@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 
-from .records import WRONG_ENCODING, InvalidRecord, listed, spellings
+from ...text import listed
+from .records import WRONG_ENCODING, InvalidRecord, spellings
 
 DELIMITERS = ",;\t|"
 # The header must be within this many lines, and have at most this many bytes.

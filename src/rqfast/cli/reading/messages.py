@@ -13,10 +13,11 @@ from orjson import Fragment
 from ..._core import dump_json, json_numbers, load_json
 from ...errors import InvalidMessage
 from ...messages import Message, PublishItem
+from ...text import listed
 from ...units import parse_duration
 from .json_records import WRAPPED
 from .reader import Reader
-from .records import WRONG_ENCODING, Record, listed, spellings
+from .records import WRONG_ENCODING, Record, spellings
 
 FIELDS = Message.__dataclass_fields__.keys()
 # Common mistakes, by the text at which the parser stops.

@@ -48,9 +48,3 @@ def spellings(name: str, names: Iterable[str]) -> list[str]:
     """Return the names that differ from `name` at most in letter case and surrounding spaces."""
     wanted = name.strip().casefold()
     return [one for one in names if one.strip().casefold() == wanted]
-
-
-def listed(names: Iterable[str]) -> str:
-    """Return names for an error message, shortened."""
-    text = ", ".join(names)
-    return text if len(text) <= 300 else text[:300] + ".."

@@ -1,0 +1,82 @@
+"""Recognizes the tables and cursors of other libraries, and reads them piece by piece."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from importlib import import_module
+from importlib.util import find_spec
+from typing import Any
+
+from ..errors import ConfigError
+from ..json_forms import fields_of, is_kind, record
+from .pieces import Piece
+
+# How many rows one `fetchmany` gets.
+FETCH_ROWS = 1000
+
+TableReader = Callable[[Any], Iterator[Piece]]
+
+
+@lru_cache(maxsize=1024)
+def table_reader(kind: type) -> TableReader | None:
+    """Return the function that reads this class of tables, or None if it is no table."""
+    if is_kind(kind, "pandas", "DataFrame"):
+        return _reader("pandas", "read_frame")
+    if is_kind(kind, "polars", "DataFrame") or is_kind(kind, "polars", "LazyFrame"):
+        return _reader("polars", "read_frame")
+    if is_kind(kind, "pyarrow.parquet", "ParquetFile"):
+        return _reader("arrow", "read_parquet")
+    if not hasattr(kind, "__arrow_c_stream__") or is_kind(kind, "pandas", "Series"):
+        return None
+    if is_kind(kind, "polars", "Series"):
+        return lambda series: _reader("polars", "read_frame")(series.struct.unnest())
+    if find_spec("pyarrow"):
+        return _reader("arrow", "read_stream")
+    if hasattr(kind, "fetchmany"):
+        return None
+    if find_spec("polars"):
+        return _reader("polars", "read_frame")
+    raise ConfigError(f"reading a {kind.__name__} needs pyarrow; run pip install 'rqfast[arrow]'")
+
+
+def _reader(library: str, name: str) -> TableReader:
+    read: TableReader = getattr(import_module(f"{__package__}.{library}_columns"), name)
+    return read
+
+
+def parts_of(source: Any) -> Iterable[Any] | AsyncIterable[Any]:
+    """Return the rows of an input, or the tables that it consists of. Nothing is read yet."""
+    if table_reader(type(source)):  # type: ignore[arg-type]
+        return [source]
+    is_cursor = hasattr(source, "fetchmany") and hasattr(source, "description")
+    if isinstance(source, AsyncIterable) and not isinstance(source, Iterable):
+        return _fetch_async(source) if is_cursor else source
+    if is_cursor:
+        return _fetch(source)
+    if isinstance(source, str | bytes | os.PathLike):
+        raise TypeError("the input must be a table, got text or a path; open the file first, as with ParquetFile(path)")
+    if isinstance(source, Mapping) or not isinstance(source, Iterable):
+        raise TypeError(f"the input must be a frame, a cursor or an iterable of rows, got {type(source).__name__}")
+    return source
+
+
+def _fetch(cursor: Any) -> Iterator[Any]:
+    while rows := cursor.fetchmany(FETCH_ROWS):
+        yield from _named(cursor, rows)
+
+
+async def _fetch_async(cursor: Any) -> AsyncIterator[Any]:
+    while rows := await cursor.fetchmany(FETCH_ROWS):
+        for row in _named(cursor, rows):
+            yield row
+
+
+def _named(cursor: Any, rows: Sequence[Any]) -> Iterable[Any]:
+    # A cursor on the server knows its columns only after the first fetch.
+    names = [column[0] for column in cursor.description or ()]
+    record(names, names)
+    if fields_of(rows[0]) is not None or not hasattr(rows[0], "__getitem__"):
+        return rows
+    return (dict(zip(names, row, strict=True)) for row in rows)
