@@ -8,6 +8,7 @@ from enum import Enum
 from typing import Annotated, Generic, Literal, NewType, NotRequired, TypedDict, TypeVar
 from uuid import UUID
 
+import msgspec
 import pydantic
 import pytest
 from pydantic import BaseModel, Field
@@ -146,7 +147,7 @@ def test_numpy():
 
 
 def test_msgspec():
-    kind = pytest.importorskip("msgspec").defstruct("Item", [("item_id", UUID)], rename="camel")
+    kind = msgspec.defstruct("Item", [("item_id", UUID)], rename="camel")
     assert delivered(kind(ID), kind) == [kind(ID)]
 
 

@@ -464,8 +464,8 @@ def test_a_type_that_nothing_is_known_of(wanted: Any) -> None:
     assert "cannot decode JSON to Unknown; pass decode=" in message
 
 
-def test_a_choice_of_types() -> None:
-    def handler(payload: Line | Order) -> None:
+def test_a_choice_of_types_that_look_alike() -> None:
+    def handler(payload: Line | dict[str, Any]) -> None:
         pass
 
     assert "cannot choose between the types of" in refused(handler)

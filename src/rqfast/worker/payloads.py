@@ -9,6 +9,7 @@ import sys
 import types
 import typing
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from datetime import date, time
 from decimal import Decimal
@@ -17,8 +18,11 @@ from uuid import UUID
 
 from .._core import dump_json, load_json
 from ..errors import ConfigError
+from ..json_forms import is_kind
+from .annotations import aliased, class_of, field_hints, is_named_tuple, is_struct, is_typed_dict, unwrapped
 from .pydantic_payloads import is_pydantic, pydantic_decoder
 from .text_values import Converter, WrongValue, checked, text_converter
+from .unions import union_converter
 
 Decoder: TypeAlias = Callable[[Any], Any]
 """A function from stored text (str) or bytes to a value."""
@@ -33,7 +37,7 @@ _digits: ContextVar[dict[int, str]] = ContextVar("digits")
 
 
 def decoder_of(type_: Any) -> Decoder | None:
-    """Return the decoder for a dataclass, TypedDict, pydantic or msgspec type, bytes, or a JSON type.
+    """Return the decoder for a dataclass, TypedDict, named tuple, pydantic or msgspec type, bytes, or a JSON type.
 
     Returns:
         None without an annotation, or with `Any`. Then the transport's own decoder is used.
@@ -45,12 +49,8 @@ def decoder_of(type_: Any) -> Decoder | None:
         return None
     if type_ is bytes:
         return _as_bytes
-    if is_pydantic(type_):
-        return pydantic_decoder(type_)
-    if _is_msgspec(type_):
-        import msgspec  # type: ignore[import-not-found, unused-ignore]
-
-        return typing.cast(Decoder, msgspec.json.Decoder(type_).decode)
+    if (decode := _library_decoder(type_)) is not None:
+        return decode
     seen: Seen = {}
     convert = _value_converter(type_, "the payload", seen)
     if convert is None:
@@ -84,9 +84,10 @@ def _decimal(value: Any) -> Decimal:
     return Decimal(_digits.get().get(id(value), str(value)) if type(value) is float else str(value))
 
 
-def _is_msgspec(type_: Any) -> bool:
-    # Compare names, because msgspec may not be installed.
-    return any(f"{kind.__module__}.{kind.__name__}" == "msgspec.Struct" for kind in getattr(type_, "__mro__", ()))
+def _library_decoder(type_: Any) -> Decoder | None:
+    if is_pydantic(type_):
+        return pydantic_decoder(type_)
+    return typing.cast(Decoder, sys.modules["msgspec"].json.Decoder(type_).decode) if is_struct(type_) else None
 
 
 def _value_converter(type_: Any, name: str, seen: Seen) -> Converter | None:
@@ -119,18 +120,18 @@ def _field_converters(type_: type, hints: dict[str, Any], seen: Seen) -> dict[st
 
 def converter_of(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:
     """Return a function from decoded JSON to a value of the type. None means that no conversion is needed."""
-    if isinstance(type_, typing.NewType):
-        return converter_of(type_.__supertype__, seen)
+    type_ = unwrapped(type_)
     origin = typing.get_origin(type_) or type_
     if origin in (types.UnionType, typing.Union):
-        return _optional(type_, seen)
+        return _union(type_, seen)
     if origin in (list, tuple, set, frozenset, Sequence):
         return _collection(list if origin is Sequence else origin, typing.get_args(type_), seen)
-    if origin in (dict, Mapping) or (origin is not type_ and isinstance(origin, type) and issubclass(origin, Mapping)):
+    is_generic_mapping = origin is not type_ and issubclass(class_of(type_), Mapping) and not is_typed_dict(type_)
+    if origin in (dict, Mapping) or is_generic_mapping:
         return _mapping(typing.get_args(type_), seen)
-    if origin in (typing.Annotated, typing.Required, typing.NotRequired):
-        return converter_of(typing.get_args(type_)[0], seen)
-    if origin is typing.Literal or type_ in PLAIN or isinstance(type_, typing.TypeVar):
+    if origin is typing.Literal:
+        return _members([one for one in typing.get_args(type_) if isinstance(one, enum.Enum)], lambda value: value)
+    if type_ in PLAIN or isinstance(type_, typing.TypeVar):
         return None
     if type_ not in seen:
         # A class that contains itself finds its converter here later.
@@ -140,31 +141,45 @@ def converter_of(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:
 
 
 def _class(type_: Any, seen: Seen) -> Callable[[Any], Any]:
-    if type(type_).__name__ == "TypeAliasType":  # The statement `type` of Python 3.12.
-        return _value_converter(type_.__value__, type_.__name__, seen) or (lambda value: value)
-    if is_pydantic(type_):
-        # A strict model takes a date as text only from JSON.
-        decode = pydantic_decoder(type_)
+    if aliased(type_) is not None:
+        return _value_converter(aliased(type_), type_.__name__, seen) or (lambda value: value)
+    if (decode := _library_decoder(type_)) is not None:
+        # These libraries read some types, such as a date in a strict model, only from JSON text.
         return lambda value: decode(dump_json(value))
-    if dataclasses.is_dataclass(origin := typing.get_origin(type_) or type_) and isinstance(origin, type):
-        variables = getattr(origin, "__parameters__", ())
-        return _dataclass(origin, seen, dict(zip(variables, typing.get_args(type_), strict=False)))
-    if typing.is_typeddict(type_):
-        return _typed_dict(type_, seen)
-    if isinstance(type_, type) and issubclass(type_, date | time):
-        example = "2026-01-31" if issubclass(type_, date) else "14:30"
-        return checked(lambda text: type_.fromisoformat(str.strip(text).upper()), f"ISO 8601 text such as {example}")
-    if isinstance(type_, type) and issubclass(type_, enum.Enum):
-        return checked(type_, f"a value of {type_.__name__}")
-    if type_ is Decimal:
-        return checked(_decimal, "a number such as 1.5")
-    if type_ is UUID:
-        return checked(lambda value: UUID(str(value).strip().lower()), "a UUID")
-    if _is_msgspec(type_):
-        import msgspec
+    if dataclasses.is_dataclass(class_of(type_)):
+        return _dataclass(class_of(type_), field_hints(type_), seen)
+    if is_named_tuple(type_):
+        return _named_tuple(class_of(type_), field_hints(type_), seen)
+    if is_typed_dict(type_):
+        return _typed_dict(class_of(type_), field_hints(type_), seen)
+    return _scalar(type_)
 
-        return lambda value: msgspec.convert(value, type_)
+
+def _scalar(type_: Any) -> Converter:
+    kind: Any = class_of(type_)
+    if issubclass(kind, enum.Enum):
+        others = [one for one in kind if type(one.value) not in (str, int, float)]
+        return checked(_members(others, kind) or kind, f"a value of {kind.__name__}")
+    if issubclass(kind, date | time):
+        example = "2026-01-31" if issubclass(kind, date) else "14:30"
+        parse = kind if is_kind(kind, "pandas", "Timestamp") else kind.fromisoformat  # That drops nanoseconds.
+        return checked(lambda text: parse(str.strip(text).upper()), f"ISO 8601 text such as {example}")
+    if kind is Decimal:
+        return checked(_decimal, "a number such as 1.5")
+    if kind is UUID:
+        return checked(lambda value: UUID(str(value).strip().lower()), "a UUID")
+    if issubclass(kind, str | int | float) or any(is_kind(kind, "numpy", name) for name in ("number", "datetime64")):
+        return checked(lambda value: None if value is None else kind(value), f"a value of {kind.__name__}")
     raise _unsupported(type_)
+
+
+def _members(members: list[enum.Enum], other: Converter) -> Converter | None:
+    """Return a function that finds these members of enums by their JSON, and passes other values to `other`."""
+    known = {}
+    for member in members:
+        with suppress(TypeError):
+            known[dump_json(member)] = member
+    return (lambda value: known[text] if (text := dump_json(value)) in known else other(value)) if known else None
 
 
 def _unsupported(type_: Any) -> ConfigError:
@@ -176,14 +191,14 @@ def _unsupported(type_: Any) -> ConfigError:
     return ConfigError(f"cannot decode JSON to {name}; pass decode= to the subscription, or replace {name} by {advice}")
 
 
-def _optional(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:
+def _union(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:
     others = [one for one in typing.get_args(type_) if one is not type(None)]
-    if len(others) != 1:
-        converters = [converter_of(one, seen) for one in others]
-        if all(one is None for one in converters):
-            return None
-        raise ConfigError(f"cannot choose between the types of {type_}; pass decode= to the subscription")
-    convert = converter_of(others[0], seen)
+    converters = [converter_of(one, seen) for one in others]
+    convert = converters[0]
+    if len(others) > 1 and any(converters):
+        convert = union_converter(type_, list(zip(others, converters, strict=True)))
+        if len(others) == len(typing.get_args(type_)):
+            return convert
     if convert is None:
         return None
 
@@ -202,11 +217,17 @@ def _collection(kind: Any, type_args: tuple[Any, ...], seen: Seen) -> Callable[[
     if kind is tuple and len(type_args) > 1 and type_args[1] is not ...:
         each = [converter_of(one, seen) for one in type_args]
         if any(each):
-            return lambda value: tuple(make(one) if make else one for make, one in zip(each, value, strict=True))
+            return lambda value: tuple(
+                make(one) if make else one for make, one in zip(each, _items(value), strict=True)
+            )
     convert = converter_of(type_args[0], seen) if type_args else None
     if convert is None:
-        return None if kind is list else kind
-    return lambda value: kind(convert(one) for one in value)
+        return None if kind is list else lambda value: kind(_items(value))
+    return lambda value: kind(convert(one) for one in _items(value))
+
+
+def _items(value: Any) -> Any:
+    return value.values() if type(value) is dict else value  # A named tuple is stored with its names.
 
 
 def _mapping(type_args: tuple[Any, ...], seen: Seen) -> Callable[[Any], Any] | None:
@@ -214,19 +235,38 @@ def _mapping(type_args: tuple[Any, ...], seen: Seen) -> Callable[[Any], Any] | N
     return None if convert is None else lambda value: {name: convert(one) for name, one in value.items()}
 
 
-def _filled(hint: Any, arguments: dict[Any, Any]) -> Any:
-    """Put the arguments of a generic class into the annotation of one of its fields."""
-    if isinstance(hint, typing.TypeVar):
-        return arguments.get(hint, hint)
-    variables = getattr(hint, "__parameters__", ()) if arguments and typing.get_args(hint) else ()
-    return hint[tuple(arguments.get(one, one) for one in variables)] if variables else hint
+def _dataclass(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
+    create = _by_arguments(type_, {one.name: hints[one.name] for one in dataclasses.fields(type_) if one.init}, seen)
+    later: dict[str, Converter | None] = {}
+    for one in dataclasses.fields(type_):
+        if not one.init:
+            with suppress(ConfigError):
+                # A failure must not leave a half-made converter behind.
+                trial = dict(seen)
+                later[one.name] = converter_of(hints[one.name], trial)
+                seen |= trial
+
+    def make(value: Any) -> Any:
+        made = create(value)
+        for name in later.keys() & value.keys():
+            with suppress(ValueError, TypeError):  # The class has its own value for this field.
+                if not hasattr(made, name) or dump_json(getattr(made, name)) != dump_json(value[name]):
+                    convert = later[name]
+                    object.__setattr__(made, name, value[name] if convert is None else convert(value[name]))
+        return made
+
+    return make if later else create
 
 
-def _dataclass(type_: type, seen: Seen, arguments: dict[Any, Any]) -> Callable[[Any], Any]:
-    hints = {name: _filled(hint, arguments) for name, hint in typing.get_type_hints(type_).items()}
-    names = [one.name for one in dataclasses.fields(type_) if one.init]
-    converters = _field_converters(type_, {name: hints[name] for name in names}, seen)
-    known = frozenset(names)
+def _named_tuple(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
+    create = _by_arguments(type_, hints, seen)
+    return lambda value: create(dict(zip(hints, value, strict=False)) if type(value) is list else value)
+
+
+def _by_arguments(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
+    """Return a function that passes the fields of a JSON object to the class."""
+    converters = _field_converters(type_, hints, seen)
+    known = frozenset(hints)
 
     def make(value: Any) -> Any:
         _check_object(value, type_)
@@ -241,8 +281,7 @@ def _dataclass(type_: type, seen: Seen, arguments: dict[Any, Any]) -> Callable[[
     return make
 
 
-def _typed_dict(type_: Any, seen: Seen) -> Callable[[Any], Any]:
-    hints = typing.get_type_hints(type_, include_extras=True)
+def _typed_dict(type_: Any, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
     required = _required(type_, hints)
     converters = _field_converters(type_, hints, seen)
 

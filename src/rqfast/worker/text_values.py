@@ -12,6 +12,8 @@ import typing
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeAlias
 
+from .annotations import unwrapped
+
 Converter: TypeAlias = Callable[[Any], Any]
 
 # Spreadsheets write 3 as "3.0" or "3.00". "3.000" can mean three thousand.
@@ -55,13 +57,9 @@ def text_converter(type_: Any, name: str) -> Converter | None:
 
 
 def _alternatives(type_: Any) -> list[Any]:
-    origin, arguments = typing.get_origin(type_), typing.get_args(type_)
-    if isinstance(type_, typing.NewType):
-        return _alternatives(type_.__supertype__)
-    if origin in (typing.Annotated, typing.Required, typing.NotRequired):
-        return _alternatives(arguments[0])
-    if origin in (types.UnionType, typing.Union):
-        return [kind for one in arguments for kind in _alternatives(one)]
+    type_ = unwrapped(type_)
+    if typing.get_origin(type_) in (types.UnionType, typing.Union):
+        return [kind for one in typing.get_args(type_) for kind in _alternatives(one)]
     return [type_]
 
 
