@@ -104,7 +104,7 @@ class Checkpoint:
         chunks = reader.chunks(0, most)
         start = list(islice(chunks, 1))
         self._unit = reader.unit
-        first = b"".join(text for _, records in start for number, text, _ in records[:1] if number == 1)
+        first = b"".join(text for _, records in start for number, text, _, _ in records[:1] if number == 1)
         digest = hashlib.sha256(first).hexdigest()[:16]
         if self.first not in ("", digest):
             raise self._changed(f"its first {self._unit} differs")
@@ -192,7 +192,7 @@ class Checkpoint:
 
 
 def _joined(lines: Iterable[Record]) -> bytes:
-    return b"".join([b"%d %b\n" % (number, text) for number, text, _ in lines])
+    return b"".join([b"%d %b\n" % (number, text) for number, text, _, _ in lines])
 
 
 def _sync_folder(folder: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import nullcontext
 from json import JSONDecodeError
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -24,6 +25,7 @@ from .reading.messages import MessageFormat, describe_json_error
 from .reading.reader import Format, Reader
 from .reading.records import MAX_RECORD, TOO_LARGE
 from .reading.source import Source
+from .rejects import Rejects
 
 # How long the deduplication ids of --resume are kept, in seconds. A run can be continued within this time.
 RESUME_DEDUP_WINDOW = 86400
@@ -40,7 +42,10 @@ def publish(
     queue: Queue = None,
     create: Create = False,
     file: Annotated[
-        Path | None, typer.Option(help="JSON Lines, a JSON array, CSV or TSV, also gzipped. The default is stdin.")
+        Path | None,
+        typer.Option(
+            help="JSON Lines, a JSON array, CSV, TSV, Parquet or Feather, also gzipped. The default is stdin."
+        ),
     ] = None,
     file_format: Annotated[Format | None, typer.Option("--format", help="Format, if it is not recognized.")] = None,
     encoding: Annotated[
@@ -67,7 +72,7 @@ def publish(
         str | None, typer.Option(help="This field of the payload contains its deduplication id.", metavar="FIELD")
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check the input. This needs no database.")] = False,
-    skip: Annotated[int, typer.Option(min=0, help="Number of lines to skip, or of records in a JSON array.")] = 0,
+    skip: Annotated[int, typer.Option(min=0, help="Number of lines to skip, or of records in other formats.")] = 0,
     resume: Annotated[
         Path | None,
         typer.Option(help="Save the progress in this file, and continue from it next time.", metavar="FILE"),
@@ -96,12 +101,16 @@ def publish(
     compress: Annotated[
         bool, typer.Option("--compress", help="Store large payloads compressed. Upgrade the workers first.")
     ] = False,
+    reject: Annotated[
+        Path | None,
+        typer.Option(help="Write bad records to this file, with their line and cause, and continue.", metavar="FILE"),
+    ] = None,
 ) -> None:
     """Publish one message and print its id. Without GROUP, publish one message per record of --file or stdin.
 
     A record is an object such as {"group_id": "customer-7", "event": {"total": 3}}. It can also have priority, rank,
-    delay, headers, dedup_id, key, if_waiting and expires. With --group-field, a record is only the payload. CSV
-    needs --group-field, and its cells stay text.
+    delay, headers, dedup_id, key, if_waiting and expires. With --group-field, a record is only the payload. CSV,
+    Parquet and Feather need --group-field. The cells of CSV stay text.
 
     Within a group, messages with a smaller rank go first. The first message of a group sets the priority of the whole
     group. It orders the groups that wait for a limit, and workers can claim only groups of a minimum priority.
@@ -123,7 +132,7 @@ def publish(
     if group is not None:
         if skip or any(
             one is not None
-            for one in (file, file_format, delimiter, quoting, group_field, key_field, dedup_field, resume)
+            for one in (file, file_format, delimiter, quoting, group_field, key_field, dedup_field, resume, reject)
         ):
             raise InvalidUsage("GROUP publishes a single message; omit it to publish lines")
         if if_waiting is not None and key is None:
@@ -144,22 +153,25 @@ def publish(
     max_rate = None if rate is None else _per_second(rate)
     if delimiter is not None:
         delimiter = _delimiter(delimiter, file_format)
-    if quoting is not None and file_format in ("json", "jsonl"):
+    if quoting is not None and file_format not in (None, "csv", "tsv"):
         raise InvalidUsage(f"--quoting and --no-quoting are for CSV; omit them with --format {file_format}")
     defaults = {name: value for name, value in options.items() if value != Message.__dataclass_fields__[name].default}
-    with Source(None if str(file) == STDIN else file, encoding) as source:
-        reader = Reader(source, file_format, delimiter, group_field, quoting)
+    with (
+        Source(None if str(file) == STDIN else file, encoding) as source,
+        nullcontext() if reject is None else Rejects(reject, (file, resume, Path(url or ""))) as rejects,
+    ):
+        reader = Reader(source, file_format, delimiter, group_field, quoting, key_field, dedup_field, skip)
         checkpoint = Checkpoint.load(resume, source.name)
         checkpoint.lines, checkpoint.is_read_only = checkpoint.lines or skip, dry_run
         run = None if resume is None else checkpoint.run
-        message_format = MessageFormat(reader, group_prefix, dedup_field, key_field, defaults, run)
+        message_format = MessageFormat(reader, group_prefix, defaults, run)
         window = {} if resume is None else {"dedup_window": RESUME_DEDUP_WINDOW}
         with _open(url, queue, create, dry_run, compress, **window) as transport:
             if dry_run:
-                print_checked(json, check_records(transport, reader, message_format, checkpoint))
+                print_checked(json, check_records(transport, reader, message_format, checkpoint, rejects), rejects)
             else:
                 checkpoint.check_target(describe_target(url, transport))
-                RecordPublisher(transport, reader, message_format, checkpoint, max_rate).run(json)
+                RecordPublisher(transport, reader, message_format, checkpoint, max_rate, rejects).run(json)
 
 
 def _open(
@@ -191,7 +203,7 @@ def _check_encoding(name: str | None) -> None:
 
 
 def _delimiter(text: str, file_format: Format | None) -> str:
-    if file_format in ("json", "jsonl"):
+    if file_format not in (None, "csv", "tsv"):
         raise InvalidUsage(f"--delimiter is for CSV; omit it with --format {file_format}")
     delimiter = DELIMITER_NAMES.get(text.lower(), text)
     if len(delimiter) != 1 or delimiter in '"\r\n':

@@ -6,7 +6,7 @@ from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator
 
 from ..._core import json_value_end
-from .records import MAX_RECORD, TOO_LARGE, Chunk, InvalidRecord, Record, split_lines
+from .records import MAX_RECORD, TOO_LARGE, Chunk, InvalidRecord, LongLine, Record, split_lines
 
 # Files that were joined have byte order marks and Ctrl-Z in the middle. RFC 7464 puts 0x1E before each value.
 BETWEEN_VALUES = b", \n\r\t\x1a\x1e" + BOM_UTF8
@@ -18,10 +18,11 @@ def read_json_lines(blocks: Iterable[bytes]) -> Iterator[Chunk]:
     """Yield the lines that are not blank."""
     last = 0
     for lines in split_lines(map(_with_lf, blocks)):
-        records = [
-            (number, text, number)
+        cause = TOO_LARGE if type(lines[0]) is LongLine else None
+        records: list[Record] = [
+            (number, text, number, cause)
             for number, line in enumerate(lines, last + 1)
-            if (text := line.removeprefix(BOM_UTF8).strip(b" \t\n\v\f\x1a\x1e"))
+            if (text := line.removeprefix(BOM_UTF8).strip(b" \t\n\v\f\x1a\x1e")) or cause
         ]
         last += len(lines)
         yield last, records
@@ -65,7 +66,7 @@ class _Splitter:
             elif (end := json_value_end(text, at)) >= 0:
                 self._number += 1
                 self.line += text.count(b"\n", counted, at)
-                records.append((self._number, text[at:end], self.line))
+                records.append((self._number, text[at:end], self.line, None))
                 counted, at = at, end
             else:
                 break

@@ -10,16 +10,20 @@ from typing import Any
 
 from orjson import Fragment
 
-from ..._core import dump_json, json_numbers, load_json
+from ..._core import JsonText, dump_json, json_numbers, load_json
 from ...errors import InvalidMessage
 from ...messages import Message, PublishItem
+from ...tables.ids import id_text
 from ...text import listed
 from ...units import parse_duration
+from ..console import print_error
 from .json_records import WRAPPED
 from .reader import Reader
-from .records import WRONG_ENCODING, Record, spellings
+from .records import WRONG_ENCODING, Record, is_damaged, spellings
 
 FIELDS = Message.__dataclass_fields__.keys()
+# A whole number that was written as a float, such as 7.0 or 1.23457E+11.
+FLOAT_ID = re.compile(r"(-?\d+)\.0+|\d\.\d+[eE]\+\d+")
 # Common mistakes, by the text at which the parser stops.
 MISTAKES = {
     r"(?i)-?(nan|inf)": "JSON has no NaN or Infinity, so write null",
@@ -37,7 +41,6 @@ class MessageFormat:
     Attributes:
         reader: Where the records come from. With its `group_field`, a record is only a payload, else a whole message.
         group_prefix: Goes before the name of each group.
-        dedup_field, key_field: The fields of the payload with its deduplication id and its key.
         defaults: Arguments of the message that the record does not have.
         run: Together with the number of the record, the deduplication id of a message that has none. Messages with
             if_waiting cannot have one.
@@ -45,11 +48,10 @@ class MessageFormat:
 
     reader: Reader
     group_prefix: str
-    dedup_field: str | None
-    key_field: str | None
     defaults: Mapping[str, Any]
     run: str | None
     _spelled: dict[str, str] = field(default_factory=dict, init=False)
+    _warned: set[str] = field(default_factory=set, init=False)
 
     def messages(self, records: Iterable[Record]) -> Iterator[PublishItem]:
         """Yield the message of each record. One without options is a tuple, which is published fastest.
@@ -57,24 +59,25 @@ class MessageFormat:
         Raises:
             InvalidMessage: A record is not a message. `item` is its position.
         """
-        group_field, prefix, is_table = self.reader.group_field, self.group_prefix, self.reader.is_table
-        is_plain = not self.defaults and self.dedup_field is None and self.key_field is None and self.run is None
-        for position, (number, text, line) in enumerate(records):
+        group_field, prefix, is_csv = self.reader.group_field, self.group_prefix, self.reader.is_csv
+        is_plain = not self.defaults and self.reader.fields in ([], [group_field]) and self.run is None
+        for position, (number, text, line, known) in enumerate(records):
             try:
-                value = load_json(text)
+                if type(known) is str:
+                    raise ValueError(known)
                 if group_field is None:
-                    group, payload, event, options = _whole_message(text, value)
+                    group, payload, event, options = _whole_message(text, load_json(text))
                 else:
-                    payload, event, options = value, Fragment(text), {}
-                    group = value.get(group_field) if type(value) is dict else None
-                    if type(group) is not str or not group or (is_table and group != group.strip()):
-                        group = self._id(value, group_field)
+                    payload, event, options = known or load_json(text), JsonText(text), None
+                    group = known[0] if known else payload.get(group_field) if type(payload) is dict else None
+                    if type(group) is not str or not group or (is_csv and (group != group.strip() or "." in group)):
+                        group = self._id(payload, group_field)
                 if prefix and group and isinstance(group, str):
                     group = prefix + group
                 if is_plain and not options:
                     yield group, event
                 else:
-                    yield Message(group, event, **self._options(number, payload, options))
+                    yield Message(group, event, **self._options(number, payload, options or {}))
             except json.JSONDecodeError as error:
                 cause = f"invalid JSON: {describe_json_error(error, text, line)}"
                 if 0 < len(error.doc) <= error.pos or "after document" in error.msg:
@@ -85,29 +88,41 @@ class MessageFormat:
 
     def _options(self, number: int, payload: Any, own: dict[str, Any]) -> dict[str, Any]:
         options = {**self.defaults, **own}
-        if self.key_field is not None:
-            options["key"] = self._id(payload, self.key_field, may_be_empty=True) or None
-        if self.dedup_field is not None:
-            options["dedup_id"] = self._id(payload, self.dedup_field)
+        if self.reader.key_field is not None:
+            options["key"] = self._id(payload, self.reader.key_field, may_be_empty=True) or None
+        if self.reader.dedup_field is not None:
+            options["dedup_id"] = self._id(payload, self.reader.dedup_field)
         elif self.run is not None and options.get("dedup_id") is None and options.get("if_waiting") is None:
             options["dedup_id"] = f"{self.run}:{number}"
         return options
 
     def _id(self, payload: Any, name: str, may_be_empty: bool = False) -> str:
         """Return the value of a field that is used as an id."""
-        if type(payload) is not dict:
+        if type(payload) is tuple:
+            value = payload[0 if name == self.reader.group_field else self.reader.fields.index(name)]
+        elif type(payload) is dict:
+            value = payload[name if name in payload else self._spelling(payload, name)]
+        else:
             raise ValueError(f"the payload must be an object with the field {name!r}, got {type(payload).__name__}")
-        value = payload[name if name in payload else self._spelling(payload, name)]
-        if type(value) is str and self.reader.is_table:
+        if type(value) is str and self.reader.is_csv:
             value = value.strip()  # A stray space in a cell must not put a customer into a second group.
-        if type(value) is str and value:
-            return value
-        if type(value) is int:
-            return str(value)
-        is_empty = value in (None, "")
-        if is_empty and may_be_empty:
-            return ""
-        raise ValueError(f"{_needs(name)}, got {'an empty value' if is_empty else type(value).__name__}")
+            self._warn_of_float(name, value)
+        try:
+            text = id_text(value)
+        except ValueError as error:
+            raise ValueError(f"{_needs(name)}, got {error}") from None
+        if text is None and not may_be_empty:
+            raise ValueError(f"{_needs(name)}, got an empty value")
+        return text or ""
+
+    def _warn_of_float(self, name: str, cell: str) -> None:
+        if "." in cell and name not in self._warned and (found := FLOAT_ID.fullmatch(cell)):
+            self._warned.add(name)
+            other = f"another id than {found[1]}" if found[1] else "an id that may have lost digits"
+            print_error(
+                f"the column {name!r} has the cell {cell[:50]}, which is {other}, because cells stay text; pandas "
+                "and spreadsheets write whole numbers like that, as when a column has a gap, so export it as integers"
+            )
 
     def _spelling(self, payload: dict[str, Any], name: str) -> str:
         if self._spelled.get(name) not in payload:
@@ -122,7 +137,7 @@ class MessageFormat:
 
 def describe_json_error(error: json.JSONDecodeError, text: bytes, line: int) -> str:
     """Return why a text that begins in this line is not JSON."""
-    if text.decode(errors="ignore").encode() != text:
+    if is_damaged(text):
         return WRONG_ENCODING
     found = error.doc[error.pos : error.pos + 8]
     cause = next((cause for pattern, cause in MISTAKES.items() if re.match(pattern, found)), error.msg)
@@ -142,7 +157,7 @@ def _wrapped(value: Any) -> str:
     return f"; {WRAPPED}" if any(isinstance(one, list) and one and isinstance(one[0], dict) for one in items) else ""
 
 
-def _whole_message(text: bytes, value: Any) -> tuple[Any, Any, Fragment, dict[str, Any]]:
+def _whole_message(text: bytes, value: Any) -> tuple[Any, Any, JsonText, dict[str, Any] | None]:
     """Return the group, the payload, the payload with the digits of the text, and the options."""
     if type(value) is not dict or "group_id" not in value or "event" not in value:
         raise ValueError(
@@ -157,7 +172,7 @@ def _whole_message(text: bytes, value: Any) -> tuple[Any, Any, Fragment, dict[st
         raise ValueError("the event is nested too deeply") from None
     if has_options:
         _check_options(value)
-    return value.pop("group_id"), value.pop("event"), Fragment(event), value
+    return value.pop("group_id"), value.pop("event"), JsonText(event), value
 
 
 def _check_options(value: dict[str, Any]) -> None:

@@ -4,39 +4,62 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain
 from typing import Literal
 
 from ..._core import json_value_end
-from .csv_header import DELIMITERS
-from .csv_records import read_csv, refuse_totals
+from ...errors import ConfigError
+from .csv_header import DELIMITERS, HeaderSearch
+from .csv_records import read_csv
+from .footer import refuse_totals, warn_of_footer
 from .json_records import read_json, read_json_lines
 from .records import MAX_RECORD, Chunk, InvalidRecord
 from .source import Source
+from .table_records import NAMES, TableFile
 
-Format = Literal["jsonl", "json", "csv", "tsv"]
+Format = Literal["jsonl", "json", "csv", "tsv", "parquet", "feather"]
 
 
 @dataclass(slots=True)
 class Reader:
-    """The records of a source. Without a `format`, the start of the text sets it."""
+    """The records of a source. Without a `format`, its start sets it.
+
+    Attributes:
+        group_field, key_field, dedup_field: The fields of the payload with these ids. Without the first, a record is a
+            whole message.
+        skip: The option --skip. It can tell which line has the header.
+    """
 
     source: Source
     format: Format | None
     delimiter: str | None
     group_field: str | None
     quoting: bool | None = None
+    key_field: str | None = None
+    dedup_field: str | None = None
+    skip: int = 0
+    _table: TableFile | None = field(default=None, init=False)
+
+    @property
+    def fields(self) -> list[str]:
+        """The names of the fields with ids."""
+        return [name for name in (self.group_field, self.key_field, self.dedup_field) if name is not None]
+
+    @property
+    def position(self) -> float | None:
+        """How much of the source's size was read."""
+        return self.source.position if self._table is None else self._table.share * (self.source.size or 0)
 
     @property
     def unit(self) -> str:
         """What the numbers of records count."""
-        return "record" if self.format == "json" else "line"
+        return "record" if self.format == "json" else "row" if self.format in NAMES else "line"
 
     @property
-    def is_table(self) -> bool:
+    def is_csv(self) -> bool:
         """Whether the records are rows of CSV or TSV. This is known once a chunk was read."""
-        return self.format not in ("jsonl", "json")
+        return self.format in (None, "csv", "tsv")
 
     def chunks(self, skip: int, most: int) -> Iterator[Chunk]:
         """Yield the records with a number above `skip` as they arrive, at most `most` at a time.
@@ -52,6 +75,12 @@ class Reader:
                     yield (last if start + most >= len(records) else part[-1][0]), part
 
     def _read(self) -> Iterator[Chunk]:
+        self.format = self.format or self.source.table_format
+        if self.format in NAMES:
+            if self.group_field is None:
+                raise ConfigError(f"{NAMES[self.format]} needs --group-field to name the column of the groups")
+            self._table = TableFile(self.source, self.format, self.fields)
+            return self._table.chunks()
         blocks = self.source.blocks()
         is_guessed = self.format is None
         if is_guessed and self.delimiter is None:
@@ -65,8 +94,9 @@ class Reader:
                 1, "the input is not JSON, and CSV needs --group-field to name the column of the groups"
             )
         delimiters = self.delimiter or ("\t" if self.format == "tsv" else DELIMITERS)
-        rows = read_csv(blocks, self.group_field, delimiters, self.quoting)
-        return refuse_totals(rows) if is_guessed else rows
+        search = HeaderSearch(self.fields, delimiters, None if self.quoting is False else '"', self.skip)
+        rows = read_csv(blocks, search, is_quote_guessed=self.quoting is None)
+        return warn_of_footer(refuse_totals(rows) if is_guessed else rows)
 
     def _recognize(self, blocks: Iterator[bytes]) -> Iterator[bytes]:
         """Set the format. Return all blocks, including those that were read for that."""
@@ -92,5 +122,7 @@ def _format_of(start: bytes, name: str) -> Format:
         return "jsonl" if end == len(line) or is_cut else "json"
     if start.startswith(b"[") and name.endswith(".json"):
         return "json"
-    has_json_lines = re.match(rb"[^\r\n]*[\r\n]+\{\s*\"", start)
+    # The first cell of a row can be JSON too, but then more cells follow it.
+    second = re.match(rb'[^\r\n]*[\r\n]+\{ *"[^\r\n]*(\} *[\r\n]|\Z)', start)
+    has_json_lines = second and not name.endswith((".csv", ".tsv"))
     return "jsonl" if not start or has_json_lines or name.endswith((".json", ".jsonl", ".ndjson")) else "csv"
