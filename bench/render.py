@@ -28,6 +28,7 @@ GROUPS = {
     "scale": "Prefixes and limits in a large queue",
     "producers": "Publishing a lot",
     "import": "Publishing a file",
+    "tables": "Publishing a table",
     "embedded": "A SQLite file",
     "latency": "Latency of a single call",
     "core": "Client CPU",
