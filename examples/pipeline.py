@@ -2,7 +2,7 @@
 
     python examples/pipeline.py sample orders.parquet 200000    writes a file to try it with
     python examples/pipeline.py load orders.parquet shop.db     publishes it, with a progress bar
-    python examples/pipeline.py store shop.db                   inserts the orders, and ends when none is ready
+    python examples/pipeline.py store shop.db                   inserts the orders, and ends when the queue is empty
 
 You can kill `load` and `store` at any time, and run them again. Instead of shop.db, pass http://host:4001 for rqlite.
 It needs pyarrow and tqdm.
@@ -10,6 +10,7 @@ It needs pyarrow and tqdm.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import sys
 from dataclasses import dataclass
@@ -22,6 +23,7 @@ import pyarrow.parquet as pq
 from tqdm import tqdm
 
 import rqfast
+from rqfast.worker.lifespan import serving
 
 INSERT = "INSERT INTO orders SELECT value->>0, value->>1, value->>2, value->>3 FROM json_each(?) ORDER BY key"
 
@@ -69,12 +71,19 @@ async def report(db: rqfast.Database) -> None:
 
 
 def store(url: str) -> None:
-    # The messages of a worker that was killed wait for `visibility` seconds.
-    worker = rqfast.Worker(url, visibility=5)
-    worker.subscriber(batch=500, run=500)(insert)
-    worker.on_startup(create_table)
-    worker.on_shutdown(report)
-    worker.run(burst=True)
+    asyncio.run(work_until_empty(url))
+
+
+async def work_until_empty(url: str) -> None:
+    async with rqfast.connect_async(url) as queue:
+        # The messages of a worker that was killed wait for `visibility` seconds.
+        worker = rqfast.Worker(queue, visibility=5)
+        worker.subscriber(batch=500, run=500)(insert)
+        worker.on_startup(create_table)
+        worker.on_shutdown(report)
+        async with serving(worker):
+            while (await queue.stats()).messages:  # A service keeps running.
+                await asyncio.sleep(0.2)
 
 
 if __name__ == "__main__":

@@ -42,6 +42,8 @@ def _converter(kind: type) -> Callable[[Any], Any] | None:
         return lambda value: Fragment(sys.modules["msgspec"].json.encode(value))
     if is_kind(kind, "numpy", "ndarray"):
         return lambda value: list(value) if value.ndim else value[()]
+    if is_kind(kind, "pandas.api.extensions", "ExtensionArray"):
+        return list
     return _scalar_converter(kind) or _field_reader(kind)
 
 

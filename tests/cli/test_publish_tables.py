@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 
+import pandas as pd
 import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -69,6 +70,13 @@ def test_each_format_also_gzipped(write):
     assert publish().ok and stored() == EVENTS
     Path("input").write_bytes(gzip.compress(Path("input").read_bytes()))
     assert publish("--json").ok.json[0]["published"] == 3
+
+
+@pytest.mark.parametrize("name", ["parquet", "feather"])
+def test_the_index_of_a_frame(name):
+    frame = pd.DataFrame({"n": [1, 2]}, index=pd.RangeIndex(7, 9, name="customer"))
+    WRITERS[name](pa.Table.from_pandas(frame), "input")
+    assert publish().ok and stored() == [("7", '{"customer":7,"n":1}'), ("8", '{"customer":8,"n":2}')]
 
 
 def test_a_pipe():

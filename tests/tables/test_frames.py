@@ -177,6 +177,20 @@ def test_only_an_index_with_a_name_is_a_field(form):
         assert [json.loads(raw) for _, raw in stored(form(one), group="g")] == expected
 
 
+def test_an_index_that_pandas_saves_as_a_range():
+    frame = pd.DataFrame({"g": "a"}, index=pd.RangeIndex(10, 10_010, 2, name="id"))
+    table = pa.Table.from_pandas(frame)
+    assert stored(table, group="g") == stored(parquet(table), group="g") == stored(frame, group="g")
+    assert stored(table[1:2], group="g") == [("a", '{"g":"a"}')]
+
+
+def test_periods_and_arrays_of_pandas():
+    frame = pd.DataFrame({"g": "a", "v": pd.period_range("2026-01", periods=1, freq="M")})
+    for source in (frame, parquet(pa.table(frame))):
+        assert "Period in the field 'v'" in refusal(source, group="g")
+    assert cells([{"g": "a", "v": pd.array(["x", None], "string")}]) == ['["x",null]']
+
+
 def test_names_of_columns():
     assert stored(pd.DataFrame([["a", 1]]), group="0") == [("a", '{"0":"a","1":1}')]
     assert "'n' occurs twice" in refusal(pd.DataFrame([["a", 1, 2]], columns=["g", "n", "n"]), group="g")

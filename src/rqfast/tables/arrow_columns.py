@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Any
 
 import pyarrow as pa
@@ -15,27 +16,61 @@ from .pieces import MAX_PLAIN_SCALE, PIECE_ROWS, Column, Piece
 PIECE_BYTES = 4 << 20
 
 
+class Period:
+    """A period of pandas, which Arrow keeps as a bare number. It has no JSON form."""
+
+
 def read_stream(table: Any) -> Iterator[Piece]:
     """Yield the pieces of an object with `__arrow_c_stream__`."""
-    if isinstance(table, pa.RecordBatch):
-        return read_batches([table])
+    if isinstance(table, pa.RecordBatch | pa.Table):
+        batches = table.to_batches() if isinstance(table, pa.Table) else [table]
+        return read_batches(batches, range_index(table.schema, table.num_rows))
     return read_batches(table if isinstance(table, pa.RecordBatchReader) else pa.RecordBatchReader.from_stream(table))
 
 
 def read_parquet(file: Any) -> Iterator[Piece]:
     """Yield the pieces of a `ParquetFile`."""
+    return read_batches(_parquet_batches(file), range_index(file.schema_arrow, file.metadata.num_rows))
+
+
+def _parquet_batches(file: Any) -> Iterator[Any]:
     # In one call for all row groups, pyarrow would keep each of them in memory.
     for number in range(file.num_row_groups):
         group = file.metadata.row_group(number)
         rows = max(1, min(PIECE_ROWS, PIECE_BYTES * group.num_rows // max(1, group.total_byte_size)))
-        yield from read_batches(file.iter_batches(rows, [number], use_threads=False))
+        yield from file.iter_batches(rows, [number], use_threads=False)
 
 
-def read_batches(batches: Iterable[Any]) -> Iterator[Piece]:
+def range_index(schema: Any, rows: int) -> dict[str, Iterator[int]]:
+    """Return the named index of a frame whose ids are evenly spaced. pandas saves only its start and its end."""
+    try:
+        ranges = {
+            index["name"]: range(index["start"], index["stop"], index["step"])
+            for index in (schema.pandas_metadata or {}).get("index_columns", ())
+            if isinstance(index, dict) and index["name"] not in (None, *schema.names)
+        }
+    except (ValueError, TypeError, KeyError):
+        return {}
+    return {name: iter(ids) for name, ids in ranges.items() if len(ids) == rows}
+
+
+def read_batches(batches: Iterable[Any], index: dict[str, Iterator[int]] | None = None) -> Iterator[Piece]:
+    """Yield the pieces of batches. `index` has more columns."""
+    index = index or {}
     for batch in batches:
         for start in range(0, batch.num_rows, PIECE_ROWS):
             part = batch.slice(start, PIECE_ROWS)
-            yield Piece.of(part.schema.names, map(column_of, part.columns), part.num_rows)
+            ids = [Column(list(islice(numbers, part.num_rows))) for numbers in index.values()]
+            columns = [*ids, *map(_field_column, part.schema, part.columns)]
+            yield Piece.of([*index, *part.schema.names], columns, part.num_rows)
+
+
+def _field_column(field: Any, array: Any) -> Column:
+    # pyarrow knows the type only if pandas was imported.
+    name = getattr(field.type, "extension_name", None) or (field.metadata or {}).get(b"ARROW:extension:name")
+    if name in ("pandas.period", b"pandas.period"):
+        return Column([None if null else Period() for null in array.is_null().to_pylist()])
+    return column_of(array)
 
 
 def column_of(array: Any) -> Column:

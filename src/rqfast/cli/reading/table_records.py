@@ -50,7 +50,7 @@ class TableFile:
                     records += _records(piece, last + 1, self._fields)
                     last += piece.size
                     size += piece.size * len(records[-1][1])
-                    self.share = last / self._rows if self._rows else self.share
+                    self.share = last / self._rows if self._rows else 0.0
                     if len(records) >= CHUNK_ROWS or size >= CHUNK_SIZE:
                         yield last, records
                         records, size = [], 0
@@ -73,24 +73,22 @@ class TableFile:
         return read_parquet(table)
 
     def _feather(self, file: IO[bytes]) -> Iterator[Piece]:
-        from ...tables.arrow_columns import read_batches
-
-        return read_batches(map(_checked, self._batches(file)))
-
-    def _batches(self, file: IO[bytes]) -> Iterator[Any]:
         import pyarrow as pa
+
+        from ...tables.arrow_columns import range_index, read_batches
 
         start = file.read(6)
         file.seek(0)
         if start.startswith(b"FEA1"):
             raise TypeError("it has the old version 1 of Feather; save it again")
         if start != b"ARROW1":
-            yield from pa.ipc.open_stream(file)
-            return
+            return read_batches(map(_checked, pa.ipc.open_stream(file)))
         reader = pa.ipc.open_file(file)
-        for number in range(reader.num_record_batches):
-            self.share = number / reader.num_record_batches
-            yield reader.get_batch(number)
+        numbers = range(reader.num_record_batches)
+        # Older versions of pyarrow must read the batches to count their rows.
+        has_count = hasattr(reader, "count_rows")
+        self._rows = reader.count_rows() if has_count else sum(len(reader.get_batch(at)) for at in numbers)
+        return read_batches(map(_checked, map(reader.get_batch, numbers)), range_index(reader.schema, self._rows))
 
 
 def _checked(batch: Any) -> Any:
