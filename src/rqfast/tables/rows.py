@@ -128,8 +128,10 @@ class RowMessages:
 
 def _groups(piece: Piece, name: str) -> list[str] | None:
     """Return the group of each row, or None if one is wrong."""
+    groups = piece.columns[name].objects()
     try:
-        groups: list[Any] = list(map(id_text, piece.columns[name].objects()))
+        if set(map(type, groups)) != {str}:
+            groups = list(map(id_text, groups))
     except ValueError:
         return None
-    return None if None in groups else groups
+    return groups if all(groups) else None
