@@ -35,7 +35,8 @@ def _column_of(array: Any) -> Column:
         column = _column_of(kind.categories.array.take(array.codes))
     elif kind.kind == "M":
         ticks = array.to_numpy(f"datetime64[{array.unit}]").view("int64").tolist()
-        column = pieces.timestamps(ticks, array.unit, array.tz)
+        # pandas 2 has the zones of pytz, which know no summer time after 2037. Their name finds Python's own.
+        column = pieces.timestamps(ticks, array.unit, getattr(array.tz, "zone", None) or array.tz)
     elif kind.type is np.float32:
         # As a float of Python, 0.1 would become 0.10000000149011612.
         column = Column(array.to_numpy("float32", na_value=np.nan).astype(str).astype(float).tolist())

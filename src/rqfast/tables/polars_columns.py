@@ -50,7 +50,8 @@ def _nested(series: Any) -> Column | None:
         lengths = series.list.len()
         filled = series.filter(lengths > 0)
         items = _column_of(filled.explode()) if len(filled) else Column([])
-        return pieces.lists(items, lengths.to_list())
+        # Older versions give a missing list the length 0.
+        return pieces.lists(items, lengths.set(series.is_null(), None).to_list())
     if type(kind).__name__ == "Map":  # New in polars 2.
         return pieces.maps(_column_of(series.map.entries()))
     return None

@@ -313,7 +313,8 @@ class Transport(Generic[T], metaclass=TransportType):
             progress: Is called in this thread with the number of stored rows, including those that `resume` skips.
             group: Each row is an event, and this field has its group. It can also be a function of the row. A group is
                 text, a whole number or a UUID.
-            key, dedup_id: Only with `group`. They give the key and the deduplication id of a row in the same way.
+            key: Only with `group`. It gives the key of a row in the same way.
+            dedup_id: Only with `group`. It gives the deduplication id of a row in the same way.
 
         Raises:
             PublishIncomplete: It stopped half-way. The error says which messages were published, and its
