@@ -1,5 +1,6 @@
 """A Parquet file goes through the queue into a table, each row exactly once and in order for each customer.
 
+    python examples/pipeline.py [URL]                           runs the three steps below with a small file
     python examples/pipeline.py sample orders.parquet 200000    writes a file to try it with
     python examples/pipeline.py load orders.parquet shop.db     publishes it, with a progress bar
     python examples/pipeline.py store shop.db                   inserts the orders, and ends when the queue is empty
@@ -13,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
+import tempfile
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -86,7 +88,17 @@ async def work_until_empty(url: str) -> None:
                 await asyncio.sleep(0.2)
 
 
+def whole(url: str | None = None) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        path, url = f"{folder}/orders.parquet", url or f"{folder}/shop.db"
+        sample(path, "5000")
+        load(path, url)
+        store(url)
+
+
 if __name__ == "__main__":
-    if len(sys.argv) < 3 or sys.argv[1] not in ("sample", "load", "store"):
-        sys.exit(__doc__)
-    globals()[sys.argv[1]](*sys.argv[2:])
+    steps = {"sample": sample, "load": load, "store": store}
+    if sys.argv[1:] and sys.argv[1] in steps:
+        steps[sys.argv[1]](*sys.argv[2:])
+    else:
+        whole(*sys.argv[1:])

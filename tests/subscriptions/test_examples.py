@@ -45,6 +45,7 @@ PRINTED = {
     "order_steps": ["5 charges, 5 parcels, 5 invoices"],
     "welcome": ["5 welcome mails", "5 tips mails"],
     "fan_in": ["5,000 readings of 1,000 customers, 1,000 of them in order"],
+    "pipeline": ["published 5000 new rows", "the table has 5000 orders"],
     "shop": ["10 orders are done"],
     "moving_over": ["200 messages, each once: True; 8 groups in order", "all three took part: True"],
 }
