@@ -150,7 +150,7 @@ def members_of(value: Any) -> Iterable[tuple[Any, Any]]:
 
 
 def field_with(value: Any, is_bad: Callable[[Any], bool]) -> str:
-    """Return the way to the innermost bad part of a value, such as "lines[2].photo". It is "" for the value itself."""
+    """Return the path to the innermost bad part of a value, such as "lines[2].photo". It is "" for the value itself."""
     path = ""
     for _ in range(MAX_PATH):
         try:

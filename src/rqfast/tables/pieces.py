@@ -87,7 +87,7 @@ def maps(entries: Column) -> Column:
 
 
 def _dicts(names: Sequence[str], columns: Sequence[list[Any]], size: int) -> Iterator[dict[str, Any]]:
-    record(names, names)
+    record(names, names)  # This refuses a repeated name.
     rows = zip(*columns, strict=True) if columns else repeat((), size)
     return map(dict, map(zip, repeat(names), rows))
 

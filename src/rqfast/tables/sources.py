@@ -76,7 +76,7 @@ async def _fetch_async(cursor: Any) -> AsyncIterator[Any]:
 def _named(cursor: Any, rows: Sequence[Any]) -> Iterable[Any]:
     # A cursor on the server knows its columns only after the first fetch.
     names = [column[0] for column in cursor.description or ()]
-    record(names, names)
+    record(names, names)  # This refuses a repeated name.
     if fields_of(rows[0]) is not None or not hasattr(rows[0], "__getitem__"):
         return rows
     return (dict(zip(names, row, strict=True)) for row in rows)

@@ -31,6 +31,10 @@ class Header:
         """The number of columns, if each has a name."""
         return len(self.names) if all(self.names) else None
 
+    def fits(self, row: list[str]) -> bool:
+        """Return True if a row has a cell for each name. Any further cells must be empty."""
+        return len(names_of(row)) <= len(self.names) <= len(row)
+
 
 @dataclass(frozen=True, slots=True)
 class HeaderSearch:
@@ -84,7 +88,7 @@ class HeaderSearch:
     def _rows_below(self, header: Header, lines: list[str]) -> dict[int, bool]:
         """Return the line of each row below a header, and whether the row has its width."""
         return {
-            line: len(names_of(row)) <= len(header.names) <= len(row)
+            line: header.fits(row)
             for line, row in _rows(lines, header.delimiter, self.quote)
             if line > header.line and names_of(row)
         }

@@ -176,7 +176,7 @@ class _Table:
             return {}
         if filled == ["```"] and len(row) < len(names):  # The end of a block that was copied from Markdown.
             return {}
-        if not len(filled) <= len(names) <= len(row):
+        if not header.fits(row):
             raise ValueError(
                 f"a row must have {count(len(names), 'cell')} like the header in line {header.line}, got {len(row):,} "
                 f"with the delimiter {header.delimiter!r}; check its quotes and --delimiter, or remove a footer"

@@ -120,4 +120,4 @@ def _number(cell: str) -> float | None:
     found = re.fullmatch(r"(-?)[$€£¥]? ?(-?)(\d[\d.,' ]*?)(?:[.,](\d{1,2}|\d{4,}))? ?[$€£¥%]?", cell[:40])
     if found is None:
         return None
-    return float(f"{found[1] or found[2]}{re.sub(r'[^0-9]', '', found[3]) or 0}.{found[4] or 0}")
+    return float(f"{found[1] or found[2]}{re.sub(r'[^0-9]', '', found[3])}.{found[4] or 0}")

@@ -120,8 +120,8 @@ class MessageFormat:
             self._warned.add(name)
             other = f"another id than {found[1]}" if found[1] else "an id that may have lost digits"
             print_error(
-                f"the column {name!r} has the cell {cell[:50]}, which is {other}, because cells stay text; pandas "
-                "and spreadsheets write whole numbers like that, as when a column has a gap, so export it as integers"
+                f"the column {name!r} has the cell {cell[:50]}, which is {other}, because cells stay text. pandas "
+                "writes ids like that if their column has a gap, and spreadsheets can too. Export it as integers"
             )
 
     def _spelling(self, payload: dict[str, Any], name: str) -> str:
