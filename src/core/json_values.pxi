@@ -90,17 +90,16 @@ cdef tuple _PLAIN = (dict, list, str, int, float, bool, type(None))
 
 
 def row_json(row, /):
-    """Return the event of a table's row as `JsonText`. It refuses infinity, which would look like a missing value."""
+    """Return a row or a column of a table as `JsonText`. It refuses infinity, which would look like a missing value."""
     cdef bytes data = _event_json(row)
     if strstr(data, b"null") != NULL and _has_infinity(row, 0):
         raise TypeError(
-            f"event cannot be stored as JSON: there is an infinite number{_in_field(row, has_infinity)}; replace it with "
-            "a missing value or with text")
+            f"event cannot be stored as JSON: there is an infinite number{_in_field(row, _contains_infinity)}; replace "
+            "it with a missing value or with text")
     return JsonText.__new__(JsonText, data)
 
 
-def has_infinity(value, /):
-    """Return True if a value that has a JSON form contains an infinite float."""
+def _contains_infinity(value):
     return _has_infinity(value, 0)
 
 

@@ -11,7 +11,7 @@ from itertools import islice, repeat
 from typing import Any, NamedTuple
 from zoneinfo import ZoneInfo
 
-from .._core import JsonText, dump_json, has_infinity, iso_texts, join_columns
+from .._core import JsonText, dump_json, iso_texts, join_columns, row_json
 from ..json_forms import record
 from .ids import MAX_EXACT_FLOAT
 
@@ -116,10 +116,7 @@ class Piece:
     def encoded_events(self) -> list[JsonText] | None:
         """Return the events as JSON, several times as fast as row by row. Return None if a value has no JSON form."""
         try:
-            texts = [dump_json(column.values) for column in self.columns.values()]
-            for text, column in zip(texts, self.columns.values(), strict=True):
-                if b"null" in text and has_infinity(column.values):
-                    return None
+            texts = [row_json(column.values).data for column in self.columns.values()]
             return join_columns([dump_json(name) for name in self.columns], texts, self.size)
         except (TypeError, ValueError):
             return None

@@ -128,10 +128,11 @@ class RowMessages:
 
 def _groups(piece: Piece, name: str) -> list[str] | None:
     """Return the group of each row, or None if one is wrong."""
-    groups = piece.columns[name].objects()
+    column = piece.columns[name]
+    groups = column.values
     try:
-        if set(map(type, groups)) != {str}:
-            groups = list(map(id_text, groups))
+        if column.parse is not None or set(map(type, groups)) != {str}:
+            groups = list(map(id_text, column.objects()))
     except ValueError:
         return None
     return groups if all(groups) else None
