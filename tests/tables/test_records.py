@@ -81,6 +81,23 @@ def test_a_cursor(connection, factory):
         assert stored(connection.execute(QUERY).fetchall(), group="customer") == EXPECTED
 
 
+def test_a_function_gets_a_whole_float_of_a_cursor_as_it_does_from_a_frame(connection):
+    cursor = connection.execute("SELECT 7.0 AS id UNION ALL SELECT 7")
+    assert stored(cursor, group=lambda row: f"c-{row['id']}") == [("c-7", '{"id":7.0}'), ("c-7", '{"id":7}')]
+
+
+@pytest.mark.parametrize(
+    ("column", "value", "cause"),
+    [("note", "x'00'", "bytes in the field 'note'"), ("note", "9e999", "infinite"), ("g", "NULL", "a missing")],
+)
+def test_a_cursor_stores_the_rows_before_a_bad_one(connection, column, value, cause):
+    cells = {"g": "n % 3", "note": "n"} | {column: f"iif(n = 1500, {value}, n % 3)"}
+    numbers = "WITH RECURSIVE c(n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM c LIMIT 2500)"
+    cursor = connection.execute(f"{numbers} SELECT {cells['g']} AS g, {cells['note']} AS note FROM c")
+    error = refusal(cursor, 1500, group="g")
+    assert "row 1500: " in error and cause in error
+
+
 def test_a_cursor_without_a_group_has_groups_and_events(connection):
     assert stored(connection.execute("SELECT 'a', 1")) == [("a", "1")]
 

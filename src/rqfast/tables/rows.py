@@ -48,6 +48,8 @@ class RowMessages:
                 yield message
 
     def _part(self, part: Any) -> Iterable[PublishItem]:
+        if type(part) is Piece:
+            return self._piece(part)
         read = None if type(part) is dict else table_reader(type(part))  # type: ignore[arg-type]
         if read is not None:
             return chain.from_iterable(map(self._piece, read(part)))

@@ -11,7 +11,7 @@ from typing import Any
 
 from ..errors import ConfigError
 from ..json_forms import fields_of, is_kind, record
-from .pieces import Piece
+from .pieces import Column, Piece
 
 # How many rows one `fetchmany` gets.
 FETCH_ROWS = 1000
@@ -64,19 +64,20 @@ def parts_of(source: Any) -> Iterable[Any] | AsyncIterable[Any]:
 
 def _fetch(cursor: Any) -> Iterator[Any]:
     while rows := cursor.fetchmany(FETCH_ROWS):
-        yield from _named(cursor, rows)
+        yield from _parts(cursor, rows)
 
 
 async def _fetch_async(cursor: Any) -> AsyncIterator[Any]:
     while rows := await cursor.fetchmany(FETCH_ROWS):
-        for row in _named(cursor, rows):
-            yield row
+        for part in _parts(cursor, rows):
+            yield part
 
 
-def _named(cursor: Any, rows: Sequence[Any]) -> Iterable[Any]:
+def _parts(cursor: Any, rows: Sequence[Any]) -> Iterable[Any]:
+    """Return rows that have their own names as they are, and tuples as one piece."""
     # A cursor on the server knows its columns only after the first fetch.
     names = [column[0] for column in cursor.description or ()]
     record(names, names)  # This refuses a repeated name.
     if fields_of(rows[0]) is not None or not hasattr(rows[0], "__getitem__"):
         return rows
-    return (dict(zip(names, row, strict=True)) for row in rows)
+    return [Piece.of(names, [Column(list(values)) for values in zip(*rows, strict=True)], len(rows))]
