@@ -90,6 +90,13 @@ def test_two_readings_are_refused_and_the_option_decides(text, option, value):
     assert (ran.status, len(events)) == (0, 1)
 
 
+def test_a_header_that_fits_two_delimiters_is_refused():
+    text = "user,note;user\nann,a;bob\n"
+    ran, events = publish(text)
+    assert (ran.status, events) == (1, []) and "the delimiter can be ',' or ';'; pass --delimiter" in ran.err
+    assert publish(text, "--delimiter", ",")[1] == [{"user": "ann", "note;user": "a;bob"}]
+
+
 def test_a_repeated_header_is_reported_once():
     ran, events = publish("user,n\nann,1\nuser,n\nbob,2\nuser,n\n")
     assert len(events) == 2 and ran.err == "rqfast: line 3 repeats the header; such lines are not published\n"

@@ -3,6 +3,7 @@
 import gzip
 import json
 import random
+import struct
 import subprocess
 import sys
 from datetime import UTC, datetime
@@ -132,6 +133,16 @@ def test_a_damaged_file_gets_an_error(name):
         Path("input").write_bytes(whole[:at] + dice.randbytes(1) + whole[at + 1 :])
         ran = publish("--dry-run")
         assert (ran.status, ran.err[:8]) in ((0, ""), (1, "rqfast: ")), at
+
+
+@pytest.mark.parametrize("open_writer", [pa.ipc.new_file, pa.ipc.new_stream])
+def test_a_damaged_offset_does_not_put_other_bytes_into_an_event(open_writer):
+    write_arrow(open_writer)(pa.table({"Customer": [7, 8], "note": ["abc", "de"]}), "input")
+    whole, offsets = Path("input").read_bytes(), struct.pack("<3i", 0, 3, 5)
+    assert whole.count(offsets) == 1
+    Path("input").write_bytes(whole.replace(offsets, struct.pack("<3i", 0, 7, 5)))
+    ran = publish("--dry-run")
+    assert ran.status == 1 and "is damaged, incomplete or not" in ran.err
 
 
 @pytest.mark.parametrize(("name", "text"), [("parquet", "a Parquet file"), ("feather", "an Arrow (Feather) file")])

@@ -288,6 +288,12 @@ def test_a_stream_is_read_while_its_rows_are_stored():
     assert len(read) == 30 and max(ahead) <= 3000
 
 
+@pytest.mark.parametrize("make", [pa.table, pl.DataFrame, pd.DataFrame])
+def test_a_group_comes_from_the_value_and_not_from_its_text_in_the_event(make):
+    assert stored(make({"id": [Decimal("7.00")]}), group="id") == [("7", '{"id":"7.00"}')]
+    assert "a whole number or a UUID, got date" in refusal(make({"id": [date(2026, 3, 1)]}), group="id")
+
+
 def test_a_frame_without_a_group():
     assert "for the rows of a table, pass group=" in refusal(pd.DataFrame({"id": [1]}))
 
