@@ -2,7 +2,7 @@
 
 from libc.string cimport strstr
 
-from rqfast.json_forms import field_with, is_kind, json_form, members_of
+from rqfast.json_forms import field_with, is_kind, json_form, members_of, plain_row
 from rqfast.model_json import model_json
 
 # orjson writes the time 01:02:03.075 as "01:02:03.75000", rounds offsets, and refuses a time with a zone.
@@ -92,6 +92,8 @@ cdef tuple _PLAIN = (dict, list, str, int, float, bool, type(None))
 def row_json(row, /):
     """Return a row or a column of a table as `JsonText`. It refuses infinity, which would look like a missing value."""
     cdef bytes data = _event_json(row)
+    if strstr(data, b"NaN") != NULL:  # The NaN of a Decimal is a missing value too.
+        data = _event_json(plain_row(row))
     if strstr(data, b"null") != NULL and _has_infinity(row, 0):
         raise TypeError(
             f"event cannot be stored as JSON: there is an infinite number{_in_field(row, _contains_infinity)}; replace "

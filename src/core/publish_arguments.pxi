@@ -39,18 +39,18 @@ cpdef str check_id(value, str argument):
 
 cdef bytes _encoded(object event, object encode):
     if type(event) is bytes:
-        return _checked_json(<bytes>event)
+        return _checked_json(<bytes>event, "event must be JSON text if it is bytes")
     if type(event) is JsonText:
         return (<JsonText>event).data
     return _event_json(event) if encode is None else _encoded_by_user(encode(event))
 
 
-cdef bytes _checked_json(bytes data):
+cdef bytes _checked_json(bytes data, str rule):
     try:
         load_json(data)
         data.decode("utf-8")
     except ValueError as error:
-        raise InvalidMessage(f"event must be JSON text if it is bytes: {error}", "event") from None
+        raise InvalidMessage(f"{rule}: {error}", "event") from None
     return data
 
 
@@ -66,7 +66,7 @@ cdef bytes _encoded_by_user(object encoded, bint check=True):
     else:
         raise TypeError(f"encode= must return JSON text as str or bytes, got {type(encoded).__name__}")
     # Invalid UTF-8 would fail the whole batch.
-    return _checked_json(data) if check or type(encoded) is bytes else data
+    return _checked_json(data, "the encoded event must be JSON text") if check or type(encoded) is bytes else data
 
 
 cdef Publish _simple_publish(str group, bytes data):

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime, time
 from functools import lru_cache
+from types import NoneType
 from typing import Any
 
 from orjson import Fragment
@@ -138,6 +139,41 @@ def record(names: Iterable[Any], values: Iterable[Any]) -> dict[Any, Any]:
         repeated = next(name for name in found if names.count(name) > 1)
         raise TypeError(f"each column must have its own name, but {repeated!r} occurs twice")
     return found
+
+
+def plain_row(value: Any) -> Any:
+    """Return a table's row with dicts, lists, text for times, and None for missing values.
+
+    Dataclasses, models and values without a JSON form stay as they are.
+    """
+    kind: Any = type(value)
+    if kind in (str, int, bool, NoneType):
+        return value
+    if kind is dict:
+        return {name: plain_row(one) for name, one in value.items()}
+    if kind in (list, tuple):
+        return list(map(plain_row, value))
+    if is_nan(value):
+        return None
+    if kind is float or (convert := _converter(kind)) is None or _is_typed(kind):
+        return value
+    try:
+        return plain_row(convert(value))
+    except TypeError:
+        if convert is not _numpy_scalar:
+            raise
+        return value
+
+
+def is_nan(value: Any) -> bool:
+    """Return True for the NaN of a float or of a Decimal."""
+    if type(value) is float:
+        return value != value
+    return is_kind(type(value), "decimal", "Decimal") and bool(value.is_nan())
+
+
+def _is_typed(kind: type) -> bool:
+    return dataclasses.is_dataclass(kind) or hasattr(kind, "model_dump_json") or is_kind(kind, "msgspec", "Struct")
 
 
 def members_of(value: Any) -> Iterable[tuple[Any, Any]]:

@@ -2,11 +2,12 @@
 
 import asyncio
 import enum
+import json
 import sqlite3
 from collections import namedtuple
 from contextlib import closing
 from dataclasses import dataclass
-from datetime import date
+from datetime import date, datetime
 from decimal import Decimal
 from types import MappingProxyType
 from uuid import UUID
@@ -52,7 +53,7 @@ Pair = namedtuple("Pair", "customer note")
 
 @pytest.fixture
 def connection():
-    with closing(sqlite3.connect(":memory:")) as connection:
+    with closing(sqlite3.connect(":memory:", detect_types=sqlite3.PARSE_COLNAMES)) as connection:
         yield connection
 
 
@@ -100,6 +101,52 @@ def test_a_cursor_stores_the_rows_before_a_bad_one(connection, column, value, ca
 
 def test_a_cursor_without_a_group_has_groups_and_events(connection):
     assert stored(connection.execute("SELECT 'a', 1")) == [("a", "1")]
+
+
+def test_a_cursor_needs_a_query_but_no_rows(connection):
+    assert "the cursor has no result; run its SELECT" in refusal(connection.cursor(), group="g")
+    assert stored(connection.execute("SELECT 1 AS g WHERE 0"), group="g") == []
+
+
+def forms_of(connection, row, monkeypatch):
+    """Return one row as each kind of input. Converters give the cursors its objects, as other drivers have them."""
+    monkeypatch.setitem(sqlite3.converters, "OBJECT", lambda name: row[name.decode()])
+    query = "SELECT " + ", ".join(f"'{name}' AS `{name} [object]`" for name in row)
+    named = connection.cursor()
+    named.row_factory = sqlite3.Row
+    records = [[row], [MappingProxyType(row)], [namedtuple("Row", row)(**row)]]
+    return [*records, pd.DataFrame([row]), connection.execute(query), named.execute(query)]
+
+
+@pytest.mark.parametrize("encode", [None, lambda event: json.dumps(event, separators=(",", ":"))])
+def test_each_form_of_a_row_gives_the_same_event(connection, encode, monkeypatch):
+    row = {"g": 7, "at": datetime(2026, 3, 1, 10), "price": Decimal("1.10"), "gap": float("nan"), "text": "NaN"}
+    row |= {"sum": Decimal("NaN"), "sums": [Decimal("NaN"), pd.NaT, np.float32("0.1")]}
+    event = (
+        '{"g":7,"at":"2026-03-01T10:00:00","price":"1.10","gap":null,"text":"NaN","sum":null,"sums":[null,null,0.1]}'
+    )
+    with rqfast.connect(":memory:", encode=encode) as queue:
+        for form in forms_of(connection, row, monkeypatch):
+            queue.publish_many(form, group="g")
+        assert [message.raw for message in queue.peek("7")] == [event] * 6
+
+
+def test_a_function_gets_none_for_the_nan_of_a_decimal(connection, monkeypatch):
+    cursor = forms_of(connection, {"g": Decimal("NaN")}, monkeypatch)[4]
+    assert stored(cursor, group=lambda row: f"c-{row['g']}") == [("c-None", '{"g":null}')]
+
+
+def test_the_option_encode_gets_typed_rows_and_unknown_values_as_they_are():
+    rows, seen = [Order(7, "x"), Model(**ROWS[0]), Struct(7, "x"), {"customer": 7, "took": np.timedelta64(5, "s")}], []
+    with rqfast.connect(":memory:", encode=lambda event: seen.append(event) or "{}") as queue:
+        queue.publish_many(rows, group="customer")
+    assert seen == rows
+
+
+def test_an_error_blames_the_result_of_encode():
+    with rqfast.connect(":memory:", encode=json.dumps) as queue, pytest.raises(rqfast.PublishIncomplete) as caught:
+        queue.publish_many([{"g": 7, "size": float("inf")}], group="g")
+    assert "the encoded event must be JSON text" in str(caught.value)
 
 
 def test_a_join_does_not_lose_a_column(connection):

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from zoneinfo import ZoneInfo
 
 from .._core import JsonText, dump_json, iso_texts, join_columns, row_json
-from ..json_forms import record
+from ..json_forms import is_nan, record
 from .ids import MAX_EXACT_FLOAT
 
 # With fewer rows, the calls into a library would cost more than its values.
@@ -33,15 +33,15 @@ class Column(NamedTuple):
         """Return the values as a function of the row gets them. An id such as 7.0 is 7, so that it can go into text."""
         if (parse := self.parse) is not None:
             return [parse(value) if type(value) is str else value for value in self.values]
-        if float not in set(map(type, self.values)):
+        if set(map(type, self.values)).isdisjoint((float, Decimal)):
             return self.values
-        return [_exact(value) if type(value) is float else value for value in self.values]
+        return list(map(_exact, self.values))
 
 
-def _exact(value: float) -> float | None:
-    if value.is_integer() and abs(value) < MAX_EXACT_FLOAT:
+def _exact(value: Any) -> Any:
+    if type(value) is float and value.is_integer() and abs(value) < MAX_EXACT_FLOAT:
         return int(value)
-    return value if value == value else None
+    return None if is_nan(value) else value
 
 
 def dates(days: list[int | None]) -> Column:
@@ -107,11 +107,7 @@ class Piece:
 
     def events(self) -> Iterator[dict[str, Any]]:
         """Return the events of the rows, as dicts."""
-        columns = [
-            [None if type(value) is float and value != value else value for value in column.values]
-            for column in self.columns.values()
-        ]
-        return _dicts(list(self.columns), columns, self.size)
+        return _dicts(list(self.columns), [column.values for column in self.columns.values()], self.size)
 
     def encoded_events(self) -> list[JsonText] | None:
         """Return the events as JSON, several times as fast as row by row. Return None if a value has no JSON form."""

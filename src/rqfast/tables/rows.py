@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
-from itertools import chain
+from itertools import chain, repeat
 from typing import Any
 
 from .._core import check_id, row_json
 from ..errors import InvalidMessage
-from ..json_forms import fields_of
+from ..json_forms import fields_of, plain_row
 from ..messages import Message, PublishItem, RowField
 from ..text import listed
 from .ids import id_text
@@ -55,7 +55,7 @@ class RowMessages:
             return chain.from_iterable(map(self._piece, read(part)))
         if isinstance(part, Message):
             raise self._error("a Message has its own group; omit group=", "group")
-        return (self._message(part, part, self._encodes and type(part) is not bytes),)
+        return (self._message(part, part, type(part) is bytes),)
 
     def _piece(self, piece: Piece) -> Iterable[PublishItem]:
         fields = [field for field in self._fields.values() if field is not None]
@@ -65,16 +65,15 @@ class RowMessages:
             self._position += piece.size
             return zip(groups, events, strict=True)
         rows = piece.rows(list(dict.fromkeys(names) if names == fields else piece.columns))
-        encodes = self._encodes and events is None
-        return (self._message(row, event, encodes) for row, event in zip(rows, events or piece.events(), strict=True))
+        return map(self._message, rows, events or piece.events(), repeat(events is not None))
 
-    def _message(self, row: Any, event: Any, encodes: bool) -> PublishItem:
+    def _message(self, row: Any, event: Any, is_json: bool) -> PublishItem:
         group = self._id(row, self._group, "group")
         key = None if self._key is None else self._id(row, self._key, "key") or None
         dedup_id = None if self._dedup_id is None else self._id(row, self._dedup_id, "dedup_id")
-        if encodes:
+        if not is_json:
             try:
-                event = row_json(event)
+                event = row_json(event) if self._encodes else plain_row(event)
             except (TypeError, ValueError) as error:
                 raise self._error(str(error), "event") from error
         self._position += 1

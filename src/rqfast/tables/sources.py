@@ -63,14 +63,24 @@ def parts_of(source: Any) -> Iterable[Any] | AsyncIterable[Any]:
 
 
 def _fetch(cursor: Any) -> Iterator[Any]:
-    while rows := cursor.fetchmany(FETCH_ROWS):
+    rows = _first(cursor, cursor.fetchmany(FETCH_ROWS))
+    while rows:
         yield from _parts(cursor, rows)
+        rows = cursor.fetchmany(FETCH_ROWS)
 
 
 async def _fetch_async(cursor: Any) -> AsyncIterator[Any]:
-    while rows := await cursor.fetchmany(FETCH_ROWS):
+    rows = _first(cursor, await cursor.fetchmany(FETCH_ROWS))
+    while rows:
         for part in _parts(cursor, rows):
             yield part
+        rows = await cursor.fetchmany(FETCH_ROWS)
+
+
+def _first(cursor: Any, rows: Sequence[Any]) -> Sequence[Any]:
+    if not rows and cursor.description is None:
+        raise TypeError("the cursor has no result; run its SELECT before you pass it")
+    return rows
 
 
 def _parts(cursor: Any, rows: Sequence[Any]) -> Iterable[Any]:

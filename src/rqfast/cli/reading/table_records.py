@@ -10,6 +10,7 @@ from typing import IO, Any
 
 from ..._core import row_json
 from ...errors import ConfigError
+from ...json_forms import plain_row
 from ...tables.pieces import Piece
 from ...text import listed
 from .records import Chunk, Record, spellings
@@ -111,7 +112,7 @@ def _record(number: int, event: dict[str, Any], ids: tuple[Any, ...]) -> Record:
     except TypeError as error:
         # Only programs have the option encode=.
         cause = str(error).removesuffix(", or pass the option encode=")
-        return number, json.dumps(event, default=_shown, ensure_ascii=False).encode(), number, cause
+        return number, json.dumps(plain_row(event), default=_shown, ensure_ascii=False).encode(), number, cause
 
 
 def _shown(value: Any) -> str:
