@@ -20,6 +20,7 @@ from rich.text import Text
 from .._core import dump_json
 from ..database_url import RQLITE_SCHEMES
 from ..text import escape_control_characters
+from .options import DefaultLimit
 
 T = TypeVar("T")
 
@@ -131,15 +132,18 @@ def print_list(
         limit: The maximum number of items.
         more: The options that show further items.
     """
+    cut = f"Showing the first {len(items):,}. Use {more} for more." if len(items) == limit else ""
     if as_json:
         for item in items:
             json_line(fields(item))
+        if cut and isinstance(limit, DefaultLimit):
+            print_error(cut)
     elif not items:
         print_text(empty)
     else:
         print_table(columns, [row_of(columns, item) for item in items])
-        if len(items) == limit:
-            print_text(f"Showing the first {limit:,}. Use {more} for more.")
+        if cut:
+            print_text(cut)
 
 
 def row_of(columns: Sequence[Column], item: Any) -> list[str]:

@@ -18,7 +18,7 @@ from .console import Column, json_line, print_error, print_facts, print_list, pr
 from .database import name_of, open_queue
 from .dead_export import write_lines
 from .exit_codes import CommandError, InvalidUsage
-from .options import Json, Limit, MessageId, Payload, Queue, Url, Yes
+from .options import Json, Limit, MessageId, Payload, Queue, Url, Yes, is_given, mark_default
 from .peek import fields
 from .progress import Bar, progress_of
 from .text import all_of, confirm_or_exit, describe_target, suggest_command
@@ -70,7 +70,9 @@ def list_dead(
     queue: Queue = None,
     group: OfGroup = None,
     like: Like = None,
-    limit: Annotated[int, typer.Option(min=1, help="Maximum number of rows. Without it, --export writes all.")] = 100,
+    limit: Annotated[
+        int, typer.Option(min=1, callback=mark_default, help="Maximum number of rows. Without it, --export writes all.")
+    ] = 100,
     after: Annotated[int, typer.Option(help="List in the order of the ids, and start after this id.")] = 0,
     json: Json = False,
     prefix: Prefix = None,
@@ -89,10 +91,10 @@ def list_dead(
     """
     _check_groups(group, prefix)
     newest = newest or before is not None
-    if newest and _is_given(context, "after"):
+    if newest and is_given(context, "after"):
         raise InvalidUsage("--after cannot be combined with --newest or --before")
-    newest = newest or not (json or export or _is_given(context, "after"))
-    most = None if export and not _is_given(context, "limit") else limit
+    newest = newest or not (json or export or is_given(context, "after"))
+    most = None if export and not is_given(context, "limit") else limit
     with open_queue(url, queue) as transport:
         kind = _kind(transport, like)
         last = None if before is None else _letter(transport, before)
@@ -107,11 +109,6 @@ def list_dead(
     columns = (*COLUMNS, PAYLOAD) if payload else COLUMNS
     as_json = partial(as_fields, payload=payload)
     print_list(json, letters, as_json, columns, empty="No dead letters.", limit=limit, more=more)
-
-
-def _is_given(context: typer.Context, option: str) -> bool:
-    source = context.get_parameter_source(option)
-    return source is not None and source.name != "DEFAULT"
 
 
 def _read(
@@ -188,7 +185,10 @@ def redrive_dead(
         found = _existing(transport, seqs or (), group)
         chosen = _matching(transport, group, prefix, _kind(transport, like)) if like or prefix else seqs or None
         with progress_of("Redriving", "dead letter", lambda: transport.stats().dead, "left"):
-            done = transport.redrive(group, seqs=chosen, limit=limit)
+            if like is None or chosen is None:
+                done = transport.redrive(group, seqs=chosen, limit=limit)
+            else:
+                done = sum(transport.redrive(seqs=part) for part in _example_last(transport, like, chosen[:limit]))
     print_result(json, {"redriven": done, "queue": queue or ""}, redriven(done))
     _require_all(seqs, found)
 
@@ -217,6 +217,8 @@ def drop_dead(
         kind = _kind(transport, like)
         # Only these are deleted, even if more arrive before the answer.
         chosen = sorted(found) if seqs else _matching(transport, group, prefix, kind)
+        # The example goes last, so that an interrupted command can be repeated.
+        chosen.sort(key=lambda seq: seq == like)
         number = (count if seqs or kind else all_of)(len(chosen), "dead letter")
         where = describe_target(group, queue) + (f" in the groups {prefix}*" if prefix else "")
         question = f"Permanently delete {number} of {where}" + (f' with the error "{kind}"?' if kind else "?")
@@ -281,6 +283,12 @@ def _kind(transport: Transport[Any], like: int | None) -> str | None:
 
 def _matching(transport: Transport[Any], group: str | None, prefix: str | None, kind: str | None) -> list[int]:
     return sorted(letter.seq for letter in OperatorApi(transport).summaries(group, prefix, kind))
+
+
+def _example_last(transport: Transport[Any], like: int, seqs: list[int]) -> tuple[list[int], list[int]]:
+    """Split ids into those of other groups, and those of the example's group. A repeated command needs the example."""
+    own = set(_matching(transport, _letter(transport, like).group_id, None, None))
+    return [seq for seq in seqs if seq not in own], [seq for seq in seqs if seq in own]
 
 
 def _drop(transport: Transport[Any], seqs: list[int]) -> int:

@@ -81,14 +81,9 @@ def blocked_by(group: GroupInfo) -> str:
     return f"until {brief(group.until)} by {group.worker_id}" if group.worker_id else f"until {brief(group.until)}"
 
 
-def find_group(transport: Transport[Any], group: str, state: str | None = None) -> GroupInfo | None:
-    """Find a group by its name, among the groups in this state."""
-    return next((one for one in all_groups(transport, state) if one.group_id == group), None)
-
-
 def all_groups(transport: Transport[Any], state: str | None) -> Iterator[GroupInfo]:
     """Yield the groups in this state. None means all groups."""
-    page = transport.groups(state=state, limit=PAGE)
+    page = transport.groups(state=state, order="name", limit=PAGE)
     while page:
         yield from page
-        page = transport.groups(state=state, limit=PAGE, after=page[-1]) if len(page) == PAGE else []
+        page = transport.groups(state=state, order="name", limit=PAGE, after=page[-1]) if len(page) == PAGE else []

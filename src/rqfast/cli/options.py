@@ -44,7 +44,25 @@ GroupOrAll: TypeAlias = Annotated[
 ]
 MessageId: TypeAlias = Annotated[int, typer.Argument(help="Id of the message.", metavar="ID", show_default=False)]
 
-Limit: TypeAlias = Annotated[int, typer.Option(min=1, max=10_000, help="Maximum number of rows.")]
+
+class DefaultLimit(int):
+    """A number of rows that the user has not chosen."""
+
+
+def is_given(context: typer.Context, option: str) -> bool:
+    """Return whether the user has passed an option."""
+    source = context.get_parameter_source(option)
+    return source is not None and source.name != "DEFAULT"
+
+
+def mark_default(context: typer.Context, value: int) -> int:
+    """Return the value of --limit, as a `DefaultLimit` if it was not passed."""
+    return value if is_given(context, "limit") else DefaultLimit(value)
+
+
+Limit: TypeAlias = Annotated[
+    int, typer.Option(min=1, max=10_000, callback=mark_default, help="Maximum number of rows.")
+]
 
 
 def duration_option(*, help: str, min: float = 0) -> Any:

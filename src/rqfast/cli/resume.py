@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from ..text import count
+from ..transport.operator_api import OperatorApi
 from ..transport.sync import Transport
 from .console import print_result
 from .database import name_of, open_queue
-from .groups import find_group
 from .options import GroupOrAll, Json, Queue, Url
 from .text import describe_target, suggest_command
 
@@ -32,6 +32,9 @@ def resume(group: GroupOrAll = None, url: Url = None, queue: Queue = None, json:
 
 def resume_target(transport: Transport[Any], group: str | None, target: str) -> str:
     """Resume a group, or the whole queue if `group` is None. Return the result for people, who know it as `target`."""
-    was_paused = transport.stats().queue_paused if group is None else find_group(transport, group, "paused")
+    if group is None:
+        was_paused = transport.stats().queue_paused
+    else:
+        was_paused = (info := OperatorApi(transport).group(group)) is not None and info.state == "paused"
     transport.resume(group)
     return f"Resumed {target}." if was_paused else f"Nothing to do: {target} was not paused."

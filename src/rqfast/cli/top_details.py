@@ -43,5 +43,5 @@ def first_message(transport: Transport[Any], group: GroupInfo) -> Details:
 
 def dead_letters(transport: Transport[Any]) -> Details:
     rows = [row_of(COLUMNS, letter) for letter in transport.dead_letters(limit=MAX_DEAD_LETTERS, newest_first=True)]
-    title = Rule("dead letters. For all details: rqfast dead show ID", style="dim", align="left")
+    title = Rule("newest dead letters. For all details: rqfast dead show ID", style="dim", align="left")
     return lambda width: Group(title, make_table(COLUMNS, rows, width))

@@ -18,7 +18,7 @@ from ..text import MINUTE, age, amount, escape_control_characters
 from ..verify.report import NodeState
 from .console import Column, ellipsize_middle, make_table, row_of
 from .groups import COLUMNS
-from .top_data import Snapshot
+from .top_data import MAX_GROUPS, Snapshot
 from .top_details import Details
 
 BARS = " ▁▂▃▄▅▆▇█"
@@ -70,7 +70,10 @@ def draw(data: Snapshot, view: View, width: int, height: int, now: float) -> Gro
         parts.append(Text(ellipsize_middle(data.hub, width), style="dim"))
     lines = max(1, height - _fixed_lines(data, width, now))
     if view.details is None:
-        parts.append(Rule(f"groups by {'age' if view.order == 'oldest' else view.order}", style="dim", align="left"))
+        title = f"groups by {'age' if view.order == 'oldest' else view.order}"
+        if data.stats is not None and len(data.groups) == MAX_GROUPS < data.stats.groups:
+            title += f", the first {MAX_GROUPS} of {data.stats.groups:,}"
+        parts.append(Rule(title, style="dim", align="left"))
         parts.append(_groups(data.groups, view, lines, width))
     else:
         parts.append(_Cropped(view.details(width), lines + 2))
