@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import sqlite3
 import threading
 import time
 import urllib.request
@@ -225,6 +226,38 @@ def test_a_scrape_does_not_wait_for_a_database_that_does_not_answer(registry: An
         end = time.monotonic() + SECONDS
         while value(registry, "rqfast_up", queue=embedded.queue) != 1:
             assert time.monotonic() < end, f"waited {SECONDS:g} s for stats again"
+        collector.close()
+
+
+def test_a_queue_that_always_answers_late_is_up(registry: Any, embedded: Place, monkeypatch: Any) -> None:
+    turns, is_broken = threading.Semaphore(0), threading.Event()
+
+    class SlowFile(sqlite3.Connection):
+        def execute(self, text: str, *parameters: Any) -> Any:
+            if "sizes AS" in text and turns.acquire(timeout=SECONDS) and is_broken.is_set():
+                raise sqlite3.OperationalError("disk I/O error")
+            return super().execute(text, *parameters)
+
+    def connect(*arguments: Any, factory: Any = sqlite3.Connection, real: Any = sqlite3.connect, **options: Any) -> Any:
+        return real(*arguments, factory=type("Slow", (SlowFile, factory), {}), **options)
+
+    def end_the_read() -> None:
+        [reading] = [one for one in threading.enumerate() if one.name.startswith("rqfast-stats")]
+        turns.release()
+        reading.join(SECONDS)
+
+    monkeypatch.setattr(sqlite3, "connect", connect)
+    with rqfast.connect(embedded.url, queue=embedded.queue) as queue:
+        collector = QueueCollector(queue, registry=registry, timeout=0.05)
+        queue.publish("a", 1)
+        assert value(registry, "rqfast_up", queue=embedded.queue) == 0
+        end_the_read()
+        for _ in range(3):
+            assert value(registry, "rqfast_groups", queue=embedded.queue) == 1
+        is_broken.set()
+        end_the_read()
+        assert value(registry, "rqfast_up", queue=embedded.queue) == 0
+        end_the_read()
         collector.close()
 
 

@@ -24,7 +24,7 @@ MOST_BYTES = 1023
 # Plain reads, which are never in the log.
 LOOKS = ("look", "look_high", "look_list", "look_prefix", "look_indexed", "look_indexed_high")
 LONG_READS = (
-    *LOOKS, "stats_ready", "limits", "find", "find_seq", "groups_oldest", "groups_depth", "groups_attempts",
+    *LOOKS, "stats_ready", "stats_waiting", "find", "find_seq", "groups_oldest", "groups_depth", "groups_attempts",
     "groups_name", "groups_blocked",
 )  # fmt: skip
 # Statements with RETURNING that only SQLite gets.

@@ -39,6 +39,7 @@ class QueueCollector(Collector):
     """Reads `Transport.stats` at each scrape. One process per queue is enough.
 
     If the queue does not answer in time, `rqfast_up` is 0 and its other metrics are missing. The scrape does not fail.
+    If it answers late, the next scrape shows that answer unless a newer one comes in time.
 
     Args:
         source: A URL or path for `connect`, or None to use RQFAST_URL. The queue must exist. It is opened at the first
@@ -112,6 +113,9 @@ class _StatsReader:
         self._pid = os.getpid()
         self._lock = threading.Lock()
         self._reading: futures.Future[TimedStats] | None = None
+        # The last read that has ended, if it succeeded after its scrape had given up.
+        self._late: futures.Future[TimedStats] | None = None
+        self._was_missed = False
         self._closed = False
         self._is_up = True
 
@@ -122,6 +126,8 @@ class _StatsReader:
             self._pid, self._lock, self._reading = os.getpid(), threading.Lock(), None
         with self._lock:
             if self._reading is None or self._reading.done():
+                is_late = self._reading is not None and self._was_missed and self._reading.exception() is None
+                self._late, self._was_missed = self._reading if is_late else None, False
                 self._reading = futures.Future()
                 name = f"rqfast-stats-{self.queue}"
                 threading.Thread(target=self._read, args=(self._reading,), name=name, daemon=True).start()
@@ -142,9 +148,12 @@ class _StatsReader:
             reading.set_exception(error)
 
     def wait(self, reading: futures.Future[TimedStats], deadline: float) -> TimedStats | None:
-        """Return the stats, or None if they are not available by the deadline."""
+        """Return the stats, those of the last read if that was slow too, or None."""
+        if not futures.wait([reading], max(0.0, deadline - time.monotonic())).done:
+            self._was_missed = True
+            reading = self._late or reading
         try:
-            stats = reading.result(max(0.0, deadline - time.monotonic()))
+            stats = reading.result(0.0)
         except Exception as error:
             if self._is_up:
                 reason = str(error) if reading.done() else "no answer in time"

@@ -14,7 +14,7 @@ ORDER BY m.name
 
 -- name: registry_read
 -- The queues here and their schema versions.
-SELECT queue,version FROM rqfast_schema ORDER BY queue LIMIT 10000
+SELECT queue,version FROM rqfast_schema ORDER BY queue
 
 -- name: registry_has
 -- parameters: queue
@@ -25,7 +25,7 @@ SELECT EXISTS(SELECT 1 FROM rqfast_schema WHERE queue=coalesce(:queue,queue))
 -- The same with their revisions. An older registry has no such column. The name then means the 0 of the outer query.
 SELECT queue,version,(SELECT revision FROM rqfast_schema stored WHERE stored.queue=fallback.queue)
 FROM (SELECT queue,version,0 AS revision FROM rqfast_schema) fallback
-ORDER BY queue LIMIT 10000
+ORDER BY queue
 
 -- name: registry_step
 -- parameters: queue, old, new

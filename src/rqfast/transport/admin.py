@@ -164,7 +164,7 @@ class AdminFactory:
 
     def stats(self) -> Query[Stats]:
         now = self._now()
-        names = ("stats_messages", "stats_held", "stats_ready", "stats_groups", "stats_followers")
+        names = ("stats_ready", "stats_held", "stats_queue", "stats_followers")
         return self._query(_stats, *([name, now] for name in names))
 
     def groups(self, state: Any, order: Any, limit: Any, after: Any, prefix: Any) -> Query[list[GroupInfo]]:
@@ -206,7 +206,8 @@ class AdminFactory:
 
     def steps(self, lease: Any) -> Query[dict[str, Step]]:
         """The finished steps of a claimed message."""
-        return self._query(lambda rows: _steps(rows[0][0][0]), ["steps", validation.lease(lease).seq])
+        read = ["steps", validation.lease(lease).seq]
+        return self._query(lambda rows: _steps(rows[0][0][0]), read, may_be_slow=False)
 
     def find(self, key: Any, seq: Any, limit: Any) -> Query[list[FoundMessage[Any]]]:
         if (key is None) is (seq is None):
@@ -277,8 +278,8 @@ class AdminFactory:
         now = self._now()
 
         def answer(rows: list[Rows]) -> list[WorkerInfo]:
-            held = Counter(worker_of_token(token) for (token,) in rows[1])
-            for token, count in rows[2]:
+            held = Counter[str | None]()
+            for token, count in rows[1] + rows[2]:
                 held[worker_of_token(token)] += count
             return [
                 WorkerInfo(name, float(started_at), float(seen_at), holds=held[name], **_about_worker(about))
@@ -291,12 +292,14 @@ class AdminFactory:
         """All limits."""
 
         def answer(rows: list[Rows]) -> list[Limit]:
+            waiting = orjson.loads(rows[1][0][0])
             return [
-                Limit(prefix, running, None if claims is None else (claims, float(period)), *counts)
-                for prefix, running, claims, period, *counts in rows[0]
+                Limit(name, running, claims and (claims, float(period)), running_now, claimed, waiting.get(name, 0))
+                for name, running, claims, period, running_now, claimed in rows[0]
             ]
 
-        return self._query(answer, ["limits", self._now()])
+        now = self._now()
+        return self._query(answer, ["limits", now], ["stats_waiting", now])
 
     def dead_letters(
         self, group_id: Any, limit: Any, after: Any, prefix: Any = None, newest_first: Any = False, before: Any = None
@@ -380,8 +383,9 @@ def _as_json_list(name: str | None) -> str | None:
 
 
 def _stats(rows: list[Rows]) -> Stats:
-    (messages, delayed, now, dead), (running, since, retrying, in_work, sleeping) = rows[0][0], rows[1][0]
-    (ready, due, limited), (groups, paused, queue_paused, keep, workers) = rows[2][0], rows[3][0]
+    messages, delayed, groups, limited, ready, due = rows[0][0]
+    running, since, retrying, in_work, sleeping = rows[1][0]
+    now, queue_paused, keep, dead, workers, paused = rows[2][0]
     return Stats(
         messages=messages,
         ready=ready,
@@ -396,7 +400,7 @@ def _stats(rows: list[Rows]) -> Stats:
         queue_paused=bool(queue_paused),
         history_seconds=_time(keep),
         workers=workers,
-        in_work=in_work + sum(count for _, count in rows[4]),
+        in_work=in_work + sum(count for _, count in rows[3]),
         sleeping=sleeping,
     )
 

@@ -11,26 +11,32 @@ CASE
     ELSE 'ready'
 END
 
--- fragment: groups_page
+-- fragment: in_state
+(:state IS NULL OR state=:state OR state='retrying' AND :state=iif(sleeping,'sleeping','failing'))
+
+-- fragment: with_details
 -- short: page=p
--- {x} is the sort key.
+-- The groups of the query {x}, which has their id, their sort key and their state.
 {with_reached(lim.upto>:bounds->>{bounds.first} AND lim.prefix<:bounds->>{bounds.end})}, {listed}
 SELECT s.group_id,page.state,max(s.priority,0),s.depth,s.seq,s.attempts,s.at,s.due,s.token,s.until,{look_at}
     ,reached.prefix,reached.free_at,s.sleeping
-FROM (
+FROM ({x}) page
+CROSS JOIN listed s ON s.group_id=page.id
+LEFT JOIN reached ON reached.prefix=iif(page.state='delayed' AND s.due<={look_at},{reached_by(page.id)},NULL)
+ORDER BY page.key,page.id
+
+-- fragment: groups_page
+-- {x} is the sort key. Every group within the bounds is read.
+{with_details(
     SELECT group_id AS id, {x} AS key, {state_of} AS state FROM listed
-    WHERE group_id>=:bounds->>{bounds.first} AND group_id<:bounds->>{bounds.end}
-        AND (:state IS NULL OR state=:state OR state='retrying' AND :state=iif(sleeping,'sleeping','failing'))
+    WHERE group_id>=:bounds->>{bounds.first} AND group_id<:bounds->>{bounds.end} AND {in_state}
         AND (:after_group IS NULL OR (key,id)>(
             -- If the caller does not know the key of that group, use its current one.
             coalesce(:after_key,(SELECT {x} FROM listed WHERE group_id={unwrap(:after_group)}))
             ,{unwrap(:after_group)}
         ))
     ORDER BY key,id LIMIT :count
-) page
-CROSS JOIN listed s ON s.group_id=page.id
-LEFT JOIN reached ON reached.prefix=iif(page.state='delayed' AND s.due<={look_at},{reached_by(page.id)},NULL)
-ORDER BY page.key,page.id
+)}
 
 -- name: groups_oldest
 -- Empty groups come last.
@@ -43,7 +49,13 @@ ORDER BY page.key,page.id
 {groups_page(-coalesce(attempts,0))}
 
 -- name: groups_name
-{groups_page(0)}
+-- This follows the index, and ends with the page.
+{with_details(
+    SELECT group_id AS id, 0 AS key, {state_of} AS state FROM listed
+    WHERE group_id>=max(:bounds->>{bounds.first},ifnull({unwrap(:after_group)},''))
+        AND group_id<:bounds->>{bounds.end} AND group_id IS NOT {unwrap(:after_group)} AND {in_state}
+    ORDER BY id LIMIT :count
+)}
 
 -- name: groups_blocked
 -- Paused and failing groups first, each part by age. The highest bit marks the others. ~(3<<62) is the largest seq.

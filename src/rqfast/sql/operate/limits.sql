@@ -112,11 +112,25 @@ SELECT prefix,claims IS NOT NULL FROM {limits} UNION ALL SELECT '',1 FROM {state
 -- When lines become due within this time. The clock of a TestWorker must not stop just before.
 SELECT again FROM {limits} INDEXED BY {l_again} WHERE again>:after AND again<=:until
 
+-- name: limit_there
+-- parameters: limit
+-- 1 if the limit exists, or if its removal is not finished.
+SELECT EXISTS(SELECT 1 FROM {limits} WHERE prefix=:limit->>{limit.prefix})
+    OR EXISTS(SELECT 1 {in_line(:limit->>{limit.prefix})})
+
 -- name: limits
 -- parameters: now
--- All limits, with their running groups, the claims in their time, and the number of waiting groups.
-{with_reached(1)}
+-- All limits, with their running groups and the claims in their time.
 SELECT lim.prefix,lim.running,lim.claims,lim.seconds
-    ,(SELECT count(DISTINCT r.id) {running_now}),(SELECT count(*) {claimed_now}),{waiting_now}
+    ,(SELECT count(DISTINCT r.id) {running_now}),(SELECT count(*) {claimed_now})
 FROM {limits} lim
-ORDER BY lim.prefix LIMIT 10000
+ORDER BY lim.prefix
+
+-- name: stats_waiting
+-- parameters: now
+-- How many groups wait for each reached limit, also while the whole queue is paused. The result is a JSON object.
+{with_reached(1)}, {tally(0)}
+SELECT iif(EXISTS(SELECT 1 FROM reached),(
+    SELECT json_group_object(limited_by,n)
+    FROM (SELECT limited_by,sum(n) AS n FROM tally WHERE limited_by IS NOT NULL GROUP BY limited_by)
+),json_object())

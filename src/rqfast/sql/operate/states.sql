@@ -8,7 +8,7 @@
 -- The limits lim with the condition {x} that have no free place, as `reached`. They are computed once for a statement,
 -- and only if it needs them. `free_at` is when a place is free if no lease is settled or extended.
 WITH counted AS MATERIALIZED (
-    SELECT prefix,max(
+    SELECT prefix,upto,max(
         iif(
             lim.running NOTNULL AND (SELECT count(DISTINCT r.id) {running_now})>=lim.running
             ,(SELECT min(r.until) {running_now})
@@ -21,7 +21,7 @@ WITH counted AS MATERIALIZED (
         ),0)
     ) AS ends
     FROM {limits} lim WHERE {x}
-), reached AS MATERIALIZED (SELECT prefix, ends+0.001 AS free_at FROM counted WHERE ends>0)
+), reached AS MATERIALIZED (SELECT prefix, upto, ends+0.001 AS free_at FROM counted WHERE ends>0)
 
 -- fragment: running_now
 {running_under(lim)} AND r.until>=:now
@@ -35,17 +35,13 @@ CASE WHEN EXISTS(SELECT 1 FROM {limit_sizes}) THEN (
     SELECT max(substr({x},1,size)) FROM {limit_sizes} WHERE substr({x},1,size) IN (SELECT prefix FROM reached)
 ) END
 
+-- fragment: is_marked
+-- Group g may be ready, or waits in a line.
+(g.ready_at<={look_at} OR g.ready_at={LIMITED})
+
 -- fragment: unheld
 -- Group g is ready if its first message is due, and its limits and the pause of the queue allow it.
-(g.ready_at<={look_at} OR g.ready_at={LIMITED}) AND g.paused=0 AND NOT {live({look_at})}
-
--- fragment: waiting_now
--- The number of groups that wait for limit lim, also while the whole queue is paused.
-iif(lim.prefix IN (SELECT prefix FROM reached),(
-    SELECT count(*) FROM {groups} g INDEXED BY {g_key}
-    WHERE g.group_id>=lim.prefix AND g.group_id<lim.upto AND {unheld} AND (SELECT k.due {head})<={look_at}
-        AND {reached_by(g.group_id)}=lim.prefix
-),0)
+{is_marked} AND g.paused=0 AND NOT {live({look_at})}
 
 -- fragment: sleeps
 -- True if `ctx.sleep` has parked message {x}, and not a failure. The step of a sleep ends exactly with the parking.

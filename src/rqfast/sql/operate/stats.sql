@@ -3,19 +3,14 @@
 -- parameters: now
 
 -- name: stats_tokens
--- The tokens of running messages.
-SELECT m.locked_by FROM {messages} m INDEXED BY {m_lock}
+-- The tokens of running messages, each with their number.
+SELECT m.locked_by,count(*) FROM {messages} m INDEXED BY {m_lock}
 WHERE m.locked_by IS NOT NULL AND m.locked_by<>{PARKED} AND m.lock_expiry>={look_at}
-ORDER BY m.group_id,m.lock_expiry LIMIT 10000
+GROUP BY m.locked_by
 
 -- name: stats_followers
 -- The token of each live run, and how many of its messages have no lease of their own.
 SELECT f.token,json_array_length(f.seqs) FROM {followers} f WHERE f.until>={look_at} AND {head_holds(f)}
-
--- name: stats_messages
--- Count all messages and those not due in one index scan.
-SELECT count(*), coalesce(sum(k.due>{look_at}),0), {look_at}, (SELECT count(*) FROM {dead})
-FROM {messages} k INDEXED BY {m_head}
 
 -- name: stats_held
 SELECT
@@ -34,25 +29,26 @@ SELECT
 FROM {messages} m INDEXED BY {m_lock}
 WHERE m.locked_by IS NOT NULL AND m.lock_expiry>={look_at}
 
--- name: stats_groups
--- One scan of the groups. The settings and the number of workers come along.
-SELECT
-    count(*),
-    coalesce(sum(g.paused<>0),0),
-    (SELECT paused FROM {state}),
-    (SELECT keep FROM {state}),
-    (SELECT count(*) FROM {workers} w WHERE {alive})
-FROM {groups} g
+-- name: stats_queue
+-- The time, the settings, and the numbers that need no scan.
+SELECT {look_at},paused,keep,(SELECT count(*) FROM {dead}),(SELECT count(*) FROM {workers} w WHERE {alive})
+    ,(SELECT count(*) FROM {groups} INDEXED BY {g_due} WHERE ready_at<>0 AND ready_at={PAUSED})
+FROM {state}
 
 -- name: stats_ready
--- Apply the claim's own test to each group not marked as blocked. Also count the groups that only wait for a limit.
-{with_reached(1)}
-SELECT count(*), min(nullif(max(due,0),0)), (SELECT ifnull(sum({waiting_now}),0) FROM {limits} lim WHERE {going})
-FROM (
-    SELECT (SELECT k.due {head}) AS due FROM {groups} g
-    WHERE {going} AND {unheld} AND {reached_by(g.group_id)} IS NULL
-)
-WHERE due<={look_at}
+-- The messages, those that are not due, the groups, those that only wait for a limit, the ready ones, and when the
+-- oldest of these became ready. ready.sql explains how.
+{with_reached(1)}, {tally({sampled_due})}
+SELECT (SELECT all_messages FROM sizes),iif(
+        (SELECT are_few FROM sizes)
+        ,(SELECT count(*) FROM {messages} INDEXED BY {m_head} WHERE due>(SELECT {look_at}))
+        ,(SELECT count(*) FROM unusual WHERE due>(SELECT {look_at}))
+    )
+    ,(SELECT all_groups FROM sizes)
+    ,ifnull(sum(n) FILTER(WHERE limited_by IS NOT NULL),0)
+    ,ifnull(sum(n) FILTER(WHERE limited_by IS NULL),0)
+    ,min(due) FILTER(WHERE limited_by IS NULL AND due>0)
+FROM tally WHERE {going}
 
 -- name: stats_paused
 -- The messages of paused groups, except those that count as delayed, running or retrying.
@@ -60,7 +56,7 @@ SELECT ifnull(sum(
     (SELECT count(*) FROM {messages} k INDEXED BY {m_head} WHERE k.group_id=g.group_id AND k.due<={look_at})
     -{live({look_at})}
 ),0)
-FROM {groups} g WHERE g.paused
+FROM {groups} g INDEXED BY {g_due} WHERE g.ready_at<>0 AND g.ready_at={PAUSED}
 
 -- name: stats_up_to
 -- parameters: groups, seq
