@@ -81,3 +81,52 @@ def test_a_leader_that_has_not_applied_its_log_yet_is_asked_again(q: FaultyQueue
     q.open(timeout=20).publish(GROUP, 1)
     waiting.join(30)
     assert [type(one) for one in told] == [rqfast.Lease], told
+
+
+def is_stats(exchange: Exchange) -> bool:
+    return b"sizes AS" in exchange.body
+
+
+def test_a_slow_read_is_sent_once(q: FaultyQueue) -> None:
+    view = q.open()
+    view.publish(GROUP, 1)
+    rule = q.proxy.delay(3.5, is_stats, count=None)
+    assert view.stats().messages == 1
+    assert len(rule.wait()) == len(q.proxy.seen(is_stats)) == 1
+
+
+def test_a_slow_read_is_sent_once_to_nodes_that_forward(three_nodes_q: FaultyQueue) -> None:
+    q = three_nodes_q
+    view = q.open(discover=False)
+    proxies = [q.proxied.proxy_of(node) for node in q.cluster.nodes]
+    for proxy in proxies:
+        proxy.delay(2.5, is_stats, count=None)
+    assert view.stats().messages == 0
+    assert sum(len(proxy.seen(is_stats)) for proxy in proxies) == 1
+
+
+def test_a_read_that_is_too_slow_is_not_called_an_outage(one: FaultyQueue) -> None:
+    view = one.open(timeout=3)
+    one.proxy.delay(match=is_stats, count=None)
+    with pytest.raises(rqfast.Unavailable, match=r"the node is up, .* raise timeout="):
+        view.stats()
+
+
+def test_a_slow_read_whose_node_is_gone_is_called_an_outage(one: FaultyQueue) -> None:
+    view = one.open(timeout=3)
+    one.proxy.delay(match=is_read, count=None)
+    with pytest.raises(rqfast.Unavailable, match="no leader answered"):
+        view.stats()
+
+
+def test_the_lost_reply_of_a_read_that_may_be_slow_is_asked_for_again(one: FaultyQueue) -> None:
+    view = one.open()
+    one.proxy.stall(is_stats)
+    assert view.stats().messages == 0
+
+
+def test_a_poll_takes_the_late_reply_to_its_first_copy(one: FaultyQueue) -> None:
+    view = one.open(timeout=7)
+    view.publish(GROUP, 1)
+    one.proxy.delay(4.5, is_read, count=None)
+    assert view.claim(group_id=GROUP) is not None

@@ -36,6 +36,7 @@ class Query(Generic[R]):
         answer: turns the rows of all statements into the result.
         is_weak: whether the rows may be slightly out of date.
         has_blobs: whether rqlite must return a blob as a list of its bytes. Its base64 cannot be told from text.
+        may_be_slow: whether its time can grow with the data. It is not sent twice, and quick reads do not wait for it.
     """
 
     names: list[str]
@@ -43,6 +44,7 @@ class Query(Generic[R]):
     answer: Callable[[list[Rows]], R]
     is_weak: bool = False
     has_blobs: bool = False
+    may_be_slow: bool = False
 
 
 class QueueInfo(Protocol):

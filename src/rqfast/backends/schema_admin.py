@@ -184,18 +184,17 @@ def _admin_connection(where: DatabaseUrl, timeout: float = TIMEOUT) -> AbstractA
 async def _on_rqlite(url: str, timeout: float) -> AsyncIterator[AdminConnection]:
     # SQLite files need neither of them, and importing aiohttp is slow.
     from .rqlite.cluster import Cluster
-    from .rqlite.http import EXECUTE, FIRST_PATIENCE, READ_LINEARIZABLE, RqliteClient, deadline_in
+    from .rqlite.http import EXECUTE, READ_LINEARIZABLE, RqliteClient, deadline_in
 
     # `auth=` and `ssl=` of a transport do not reach this client. It has only the URL.
     nodes, auth = parse_nodes(url)
     client = RqliteClient(Cluster(nodes, True), auth=auth, ssl=None, lane_table=Statements(None).names["lane"])
     client.open()
-    patience = FIRST_PATIENCE if timeout <= TIMEOUT else timeout
 
     async def send(path: str, statements: Sequence[Statement]) -> list[Rows]:
         names = ["schema"] * len(statements)
         return await client.send_until_answered(
-            path, statements, list, names=names, deadline=deadline_in(timeout), patience=patience
+            path, statements, list, names=names, deadline=deadline_in(timeout), may_be_slow=True
         )
 
     async def read(statement: Statement) -> Rows:

@@ -292,7 +292,7 @@ class BlockingSqliteDispatcher:
         """Return the result of a query. Only a database in memory blocks writers meanwhile."""
         if self.closed:
             raise Closed("this transport was closed")
-        read = partial(self._database.ask, query.names, query.statements)
+        read = partial(self._database.ask, query)
         return query.answer(read() if self._database.reads_apart else self._write_lock.run(read))
 
     # -- claims -------------------------------------------------------------------------------------------
@@ -345,7 +345,7 @@ class BlockingSqliteDispatcher:
         def read() -> R:
             if self._claim_ahead.is_closed:
                 raise Closed("this transport was closed")
-            return query.answer(self._database.ask(query.names, query.statements))
+            return query.answer(self._database.ask(query))
 
         return self._write_lock.run(read)
 

@@ -157,10 +157,11 @@ class AdminFactory:
 
     # -- reads --------------------------------------------------------------------------------------------
 
-    def _query(self, answer: Callable[[list[Rows]], R], *reads: list[Any]) -> Query[R]:
+    def _query(self, answer: Callable[[list[Rows]], R], *reads: list[Any], may_be_slow: bool = True) -> Query[R]:
         """Create a query. Each read is a statement's name and its parameters."""
         texts = self._statements.operate
-        return Query([read[0] for read in reads], [[texts[read[0]], *read[1:]] for read in reads], answer)
+        statements = [[texts[read[0]], *read[1:]] for read in reads]
+        return Query([read[0] for read in reads], statements, answer, may_be_slow=may_be_slow)
 
     def stats(self) -> Query[Stats]:
         now = self._now()

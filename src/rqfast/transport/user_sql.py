@@ -71,7 +71,7 @@ class Database:
     def _query(self, sql: str, parameters: tuple[Any, ...]) -> Query[list[list[Any]]]:
         [checked] = check_statements([[sql, *parameters]], "query", written=False)
         statement = self._transport._operations.queue.prepare_statement(checked)
-        return Query(["query"], [statement], _with_bytes, has_blobs=True)
+        return Query(["query"], [statement], _with_bytes, has_blobs=True, may_be_slow=True)
 
 
 def _with_bytes(results: list[Rows]) -> Rows:

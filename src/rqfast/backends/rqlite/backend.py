@@ -135,7 +135,12 @@ class RqliteBackend(Backend):
     async def query(self, query: Query[R]) -> R:
         path = READ_WEAK if query.is_weak else READ_SNAPSHOT + "&blob_array" * query.has_blobs
         return await self._client.send_until_answered(
-            path, query.statements, query.answer, names=query.names, deadline=deadline_in(self.timeout)
+            path,
+            query.statements,
+            query.answer,
+            names=query.names,
+            deadline=deadline_in(self.timeout),
+            may_be_slow=query.may_be_slow,
         )
 
     @property

@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import math
 import ssl as ssl_module
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Any, TypeVar
 
 import aiohttp
 import orjson
 
-from ...call_future import cancel_tasks
-from ...errors import ConfigError, MalformedReply, RqfastError, SchemaError, StatementError
+from ...errors import ConfigError, MalformedReply, RqfastError, SchemaError, StatementError, Unavailable
 from ..base import Rows
 from .cluster import Cluster
+from .copies import FIRST_PATIENCE, TOO_SLOW, Copies, Repeatable
 from .identity import NAME, Identity
-from .leader import LeaderFinder, lookup_pause
+from .leader import LeaderFinder
 from .post import Endpoint, Post, check_encoding, http_reply
 from .replies import HttpReply, ReplyKind, SendResult, classify_exception, classify_reply, too_large
 from .retry import BYTES_A_SECOND, FIRST_PAUSE, LONGEST_PAUSE
@@ -39,9 +40,8 @@ REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=2.0)
 QUESTION_TIMEOUT = aiohttp.ClientTimeout(total=0.75, connect=0.5)
 # Seconds without a reply before the client looks for another leader.
 SILENCE_TIMEOUT = 0.5
-FIRST_PATIENCE, LONGEST_PATIENCE = 1.0, 16.0
-NO_ANSWER = "no answer"
-STALLED = (NO_ANSWER, "timeout waiting for fsm")
+# A request that may be slow gets a second copy after this part of its time, in case it was quick and its reply is lost.
+LAST_CHANCE = 0.95
 MAX_ENDPOINTS = 256
 
 
@@ -213,8 +213,8 @@ class RqliteClient:
 
     async def send_for_hub(self, node: str, path: str, body: bytes, names: list[str]) -> SendResult:
         """Send a numbered request. If no reply comes, also send it to a new leader, and return after some seconds."""
-        patience = 2 * FIRST_PATIENCE + len(body) / BYTES_A_SECOND
-        return await self._send_with_timeout(patience, SILENCE_TIMEOUT, node, path, body, names)
+        deadline = deadline_in(2 * FIRST_PATIENCE + len(body) / BYTES_A_SECOND)
+        return await self._send_and_wait(node, Repeatable(path, body, names, deadline, again_after=math.inf))
 
     # -- requests that may be sent twice ------------------------------------------------------------------
 
@@ -226,13 +226,13 @@ class RqliteClient:
         *,
         names: list[str],
         deadline: Callable[[], float],
-        patience: float = FIRST_PATIENCE,
+        may_be_slow: bool = False,
     ) -> R:
         """Send a request that is safe to repeat (a read, a registration) until a node answers it.
 
         Args:
             reads: turns the rows of all statements into the result. If it cannot, the request is sent again.
-            patience: seconds to wait for a reply before the first retry.
+            may_be_slow: silence is no sign of a lost reply, and a second copy would double the node's work.
 
         Raises:
             Unavailable: no reply by `deadline`, which returns a time on the loop's clock.
@@ -240,14 +240,13 @@ class RqliteClient:
         bound, names = self.identity.bind(path, statements, names)
         body = orjson.dumps(bound)
         loop = asyncio.get_running_loop()
-        pause, text, quiet = FIRST_PAUSE, "none was found", SILENCE_TIMEOUT
-        stalled: str | None = None
+        pause, text = FIRST_PAUSE, "none was found"
         while True:
             node = await self.leaders.current()
             if node is not None:
-                left = max(0.05, deadline() - loop.time())
-                send = self._send_with_log_entry if node == stalled else self._send_with_timeout
-                result = await send(min(patience, left), quiet, node, path, body, names)
+                again_after = LAST_CHANCE * (deadline() - loop.time()) if may_be_slow else FIRST_PATIENCE
+                request = Repeatable(path, body, names, deadline, max(again_after, FIRST_PATIENCE), may_be_slow)
+                result = await self._send_and_wait(node, request)
                 if result.kind is ReplyKind.APPLIED:
                     try:
                         return _parse(result.rows, names, path, reads)
@@ -260,70 +259,32 @@ class RqliteClient:
                 if result.error is not None or result.is_too_large:
                     raise result.error or too_large(node, len(body))
                 text = f"{node}: {result.text}"
-                stalled = node if path.startswith(READ_LINEARIZABLE) and result.text.endswith(STALLED) else None
-                if result.text == NO_ANSWER:
-                    patience, quiet = min(patience * 2, LONGEST_PATIENCE), 0.0
+                if result.text == TOO_SLOW:
+                    raise Unavailable(text, self.cluster.nodes)
             if loop.time() >= deadline():
                 raise self.leaders.unavailable(text)
             if not (node is not None and result.leader and self.cluster.leader):
                 await asyncio.sleep(pause)
                 pause = min(pause * 2, LONGEST_PAUSE)
 
-    async def _send_with_log_entry(
-        self, patience: float, quiet: float, node: str, path: str, body: bytes, names: list[str]
-    ) -> SendResult:
-        """Repeat a linearizable read that got no answer, and add an entry to the Raft log meanwhile.
-
-        Such a read waits until the database has applied the last entry. The entry of a node that joins or leaves never
-        reaches the database, so an idle cluster would answer none of these reads until its next write.
-        """
-        entry = asyncio.create_task(self._ping(node, READ_STRONG, REQUEST_TIMEOUT))
-        try:
-            return await self._send_with_timeout(patience, quiet, node, path, body, names)
-        finally:
-            await cancel_tasks(entry)
-
-    async def _send_with_timeout(
-        self, patience: float, quiet: float, node: str, path: str, body: bytes, names: list[str]
-    ) -> SendResult:
-        """Send to one node, and after `quiet` seconds without a reply also to a new leader."""
+    async def _send_and_wait(self, node: str, request: Repeatable) -> SendResult:
+        """Send to one node. If it is silent, send more copies. Each stays open, because the node may only be slow."""
         loop = asyncio.get_running_loop()
         since = loop.time()
-        first = await self.attempt(node, path, body, names, min(quiet, patience))
+        quiet = min(SILENCE_TIMEOUT, max(0.05, request.deadline() - since))
+        first = await self.attempt(node, request.path, request.body, request.names, quiet)
         if isinstance(first, SendResult):
             return first
-        copies, quiet = {first: node}, 0.0
-        was_repeated = False
+        copies = Copies(self, request, {first: node}, since)
         try:
-            async with asyncio.timeout_at(since + patience):
-                while True:
-                    done, _ = await asyncio.wait(copies, timeout=quiet, return_when=asyncio.FIRST_COMPLETED)
-                    for copy in done:
-                        result = copy.result()
-                        del copies[copy]
-                        if result.kind is ReplyKind.APPLIED or result.error is not None or not copies:
-                            result.was_repeated = was_repeated
-                            return result
-                    asked_at = loop.time()
-                    leader = await unless_answered(self.leaders.find(next(reversed(copies.values()))), copies)
-                    quiet = lookup_pause(asked_at, since, loop.time())
-                    if leader is not None and leader not in copies.values():
-                        copies[self.start_attempt(leader, path, body, names)] = leader
-                        was_repeated = True
-        except TimeoutError:
-            self.cluster.lost(node)
-            return SendResult(ReplyKind.UNKNOWN, NO_ANSWER)
+            return await copies.first_reply()
         finally:
-            await cancel_tasks(*copies)
+            await copies.close()
 
+    async def is_answering(self, node: str) -> bool:
+        """Return whether a node answers a trivial read at once."""
+        return (await self._ping(node, READ_WEAK, QUESTION_TIMEOUT)).kind is ReplyKind.APPLIED
 
-async def unless_answered(
-    asking: Coroutine[Any, Any, str | None], copies: Iterable[asyncio.Task[SendResult]]
-) -> str | None:
-    """Return the result of `asking`, or None once a copy has a reply. A slow lookup must not delay that reply."""
-    asked = asyncio.ensure_future(asking)
-    try:
-        await asyncio.wait([asked, *copies], return_when=asyncio.FIRST_COMPLETED)
-        return None if any(copy.done() for copy in copies) else asked.result()
-    finally:
-        asked.cancel()
+    async def add_log_entry(self, node: str) -> None:
+        """Add an entry to the Raft log, which needs only the permission to read."""
+        await self._ping(node, READ_STRONG, REQUEST_TIMEOUT)

@@ -29,7 +29,8 @@ from ...sql import Statements
 from ..base import Rows
 from ..clock import QueueClock
 from ..hub.client import HubClient
-from .http import EXECUTE, READ_LINEARIZABLE, SILENCE_TIMEOUT, RqliteClient, deadline_in, unless_answered
+from .copies import unless_answered
+from .http import EXECUTE, READ_LINEARIZABLE, SILENCE_TIMEOUT, RqliteClient, deadline_in
 from .leader import lookup_pause
 from .replies import ReplyKind, SendResult, too_large
 from .request_size import MIN_BODY, RequestSize

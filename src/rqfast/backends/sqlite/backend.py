@@ -119,6 +119,7 @@ class SqliteBackend(Backend):
         self._is_clone = thread is not None
         self._pid = os.getpid()
         self._thread = thread or WriteThread()
+        self._slow_read = asyncio.Lock()
         self._user_connections = UserConnectionPublisher(database)
         self.outage_timeout: float = database.busy_timeout
         self.key: Hashable = database.key
@@ -189,10 +190,10 @@ class SqliteBackend(Backend):
     async def query(self, query: Query[R]) -> R:
         """Reads have their own connection and thread, except for a database in memory."""
         thread = None if self._database.reads_apart else self._thread
-        ask = self._database.ask
-        return query.answer(
-            await asyncio.get_running_loop().run_in_executor(thread, ask, query.names, query.statements)
-        )
+        # Slow reads take turns anyway. If they waited in threads, they could occupy all that the loop has.
+        async with self._slow_read if query.may_be_slow else nullcontext():
+            rows = await asyncio.get_running_loop().run_in_executor(thread, self._database.ask, query)
+        return query.answer(rows)
 
     @property
     def database_id(self) -> str:

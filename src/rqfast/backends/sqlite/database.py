@@ -37,6 +37,7 @@ from ...errors import (
 from ...options import TransportOptions, default_worker_id
 from ...sql import Statements, migrations
 from ...sql.names import harel_prefix
+from ..base import Query
 from ..clock import (
     IDLE_THRESHOLD,
     JUMP_THRESHOLD,
@@ -109,8 +110,9 @@ class SqliteDatabase:
         self._texts = StatementTexts(self.statements.queue, False, self.statements.operate, self.statements.operations)
         self._writer = Connection(path, busy_timeout, partial(_prepare, synchronous, busy_timeout))
         # A database in memory has one connection.
-        self._reader = None if path == ":memory:" else SqliteReader(path, busy_timeout)
-        self._files = [] if self._reader is None else [self._reader.connection, self._writer]
+        # Else slow reads have their own, so that the reads of claims never wait for them.
+        self._readers = [] if path == ":memory:" else [SqliteReader(path, busy_timeout) for _ in ("quick", "slow")]
+        self._files = [*(reader.connection for reader in self._readers), self._writer] if self._readers else []
         self._finalizer = weakref.finalize(self, _drop, self._files)
         self._finalizer.atexit = False
         self.closed: bool = False
@@ -150,14 +152,14 @@ class SqliteDatabase:
 
     def refuse_nested(self) -> None:
         """Raise RqfastError if this thread is inside a read, which needs its connection."""
-        if self._reader is not None:
-            self._reader.refuse_nested()
+        for reader in self._readers:
+            reader.refuse_nested()
 
     def close(self) -> None:
         """Close the connection for good."""
         self.closed = True
-        if self._reader is not None:
-            self._reader.close()
+        for reader in self._readers:
+            reader.close()
         self._writer.close()
         # Once the queue is closed, freeing it must run no Python code.
         self._finalizer.detach()
@@ -456,16 +458,17 @@ class SqliteDatabase:
     @property
     def reads_apart(self) -> bool:
         """Whether `ask` has its own connection, so that its caller needs no lock."""
-        return self._reader is not None
+        return bool(self._readers)
 
-    def ask(self, names: list[str], statements: list[list[Any]]) -> list[list[list[Any]]]:
+    def ask(self, query: Query[Any]) -> list[list[list[Any]]]:
         """Read one state of the database. Return the rows of each statement."""
         try:
-            if self._reader is not None:
-                return self._reader.ask(statements)
-            return self._connection().run(lambda db: read_snapshot(db, statements))
+            if self._readers:
+                self.refuse_nested()
+                return self._readers[query.may_be_slow].ask(query.statements)
+            return self._connection().run(lambda db: read_snapshot(db, query.statements))
         except sqlite3.Error as error:
-            raise self.as_error(error, names[0]) from error
+            raise self.as_error(error, query.names[0]) from error
 
     def _checked_read(self, name: str, text: str, *parameters: object) -> list[list[Any]]:
         """Run one read. Raise the error for the caller if it fails."""
