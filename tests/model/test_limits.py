@@ -235,7 +235,10 @@ MUTANTS = {
     ),
     "no group continues when another one ends": ("WHERE +l.again>", "WHERE 0 AND l.again>"),
     "no group continues when time has passed": ("0.001+min(", "9e9+min("),
-    "groups wait for a limit that was removed": ("SET waits_for=NULL WHERE group_id", "SET turn=turn WHERE group_id"),
+    "groups wait for a limit that was removed": (
+        "SET waits_for=NULL, ready_at=iif(ready_at=7e15,0,ready_at) WHERE",
+        "SET waits_for=NULL WHERE",
+    ),
     "an expired lease takes a place again": ("s.size<=length(m.group_id)", "0"),
 }
 

@@ -9,6 +9,7 @@ import typer
 
 from .. import messages
 from ..text import age, describe_queue
+from ..transport.operator_api import OperatorApi
 from ..units import parse_rate
 from .console import Column, print_list, print_result
 from .database import name_of, open_queue
@@ -60,16 +61,16 @@ def limits(
             return
         queue = name_of(transport)
         if action == "remove":
-            prefix = _existing_prefix(prefix, transport.limits(), queue)
+            prefix = _existing_prefix(prefix, OperatorApi(transport), queue)
         transport.limit(prefix, running, rate=None if rate is None else _parse(rate))
         text = f"Set the limit of {prefix}*." if action == "set" else f"Removed the limit of {prefix}*."
         print_result(json, {"prefix": prefix, "queue": queue or ""}, text)
 
 
-def _existing_prefix(given: str, found: list[messages.Limit], queue: str | None) -> str:
+def _existing_prefix(given: str, api: OperatorApi, queue: str | None) -> str:
     """Return the prefix of a limit. The list prints it with a *, but a prefix may also end with one."""
     for prefix in (given, given.removesuffix("*")):
-        if any(limit.prefix == prefix for limit in found):
+        if api.can_remove_limit(prefix):
             return prefix
     command = suggest_command(queue, "limits")
     raise CommandError(f"{describe_queue(queue)} has no limit for {given!r}. To list them: {command}")

@@ -8,6 +8,8 @@ import time
 from collections import OrderedDict
 from typing import Any, TypeVar
 
+import orjson
+
 from .._core import Lease, has_expired
 from ..backends.base import Query, Rows
 from ..sql import Statements
@@ -24,6 +26,29 @@ READ_INTERVAL = 0.5
 MAX_GROUPS = 50_000
 
 
+class Prefixes:
+    """A set of prefixes, made from a JSON list. A lookup takes the same time with thousands of them."""
+
+    def __init__(self, text: str = "[]") -> None:
+        self.text = text
+        self._prefixes = frozenset[str](orjson.loads(text))
+        self._lengths = sorted({len(prefix) for prefix in self._prefixes})
+
+    def __bool__(self) -> bool:
+        return bool(self._prefixes)
+
+    def match(self, group: str) -> bool:
+        """Return whether the group begins with one of them."""
+        for length in self._lengths:  # noqa: SIM110 - A generator would take twice as long.
+            if group[:length] in self._prefixes:
+                return True
+        return False
+
+    def updated(self, text: str) -> Prefixes:
+        """Return the prefixes of this JSON list."""
+        return self if text == self.text else Prefixes(text)
+
+
 class KnownLimits:
     """What a client has last read of the limits and the pause of its queue. Any thread may use it.
 
@@ -36,8 +61,8 @@ class KnownLimits:
     def __init__(self, statements: Statements) -> None:
         self._statements = statements
         self._next_read = 0.0
-        self.prefixes: tuple[str, ...] = ()
-        self.urgent: tuple[str, ...] = ()
+        self.prefixes: Prefixes = Prefixes()
+        self.urgent: Prefixes = Prefixes()
         self.read_at: float = -math.inf
 
     def due_read(self) -> Query[None] | None:
@@ -49,8 +74,8 @@ class KnownLimits:
         return Query(["limited_prefixes"], [[self._statements.operate["limited_prefixes"]]], self._update, is_weak=True)
 
     def _update(self, rows: list[Rows]) -> None:
-        self.prefixes = tuple(prefix for prefix, _ in rows[0])
-        self.urgent = tuple(prefix for prefix, is_urgent in rows[0] if is_urgent)
+        prefixes, urgent = rows[0][0]
+        self.prefixes, self.urgent = self.prefixes.updated(prefixes), self.urgent.updated(urgent)
         self.read_at = time.monotonic()
 
 
@@ -71,7 +96,7 @@ class HoldPolicy:
         """Return whether a message that has waited for this many seconds must go back to its group."""
         if waited > self._max_wait or self.is_old(message) or (type(message) is Lease and has_expired(message)):
             return True
-        return waited > MAX_URGENT_WAIT and type(message) is Lease and message.group_id.startswith(self._limits.urgent)
+        return waited > MAX_URGENT_WAIT and type(message) is Lease and self._limits.urgent.match(message.group_id)
 
     def is_old(self, message: Any) -> bool:
         """Return whether too little of the lease is left."""

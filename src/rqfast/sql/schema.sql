@@ -415,6 +415,26 @@ CREATE TRIGGER {followers_lease} AFTER DELETE ON {followers} BEGIN
         ,lock_expiry=iif(excluded.locked_by IS NULL,lock_expiry,OLD.until);
 END
 
+-- name: ended
+-- since: 4.5
+-- Removed limits for which groups still wait. The timers free them if the removal is interrupted.
+CREATE TABLE {ended}(prefix TEXT PRIMARY KEY) WITHOUT ROWID
+
+-- name: limit_ends
+-- since: 4.5
+-- It is a trigger, so that it also covers the removals of older clients.
+CREATE TRIGGER {limit_ends} AFTER DELETE ON {limits} WHEN EXISTS(SELECT 1 {in_line(OLD.prefix)}) BEGIN
+    INSERT OR IGNORE INTO {ended} VALUES(OLD.prefix);
+    UPDATE {state} SET next_timer=t;
+END
+
+-- name: ended_earlier
+-- since: 4.5
+-- Removals that were interrupted before the upgrade.
+INSERT INTO {ended}
+SELECT DISTINCT waits_for FROM {groups} INDEXED BY {g_wait}
+WHERE waits_for IS NOT NULL AND paused=0 AND waits_for NOT IN (SELECT prefix FROM {limits})
+
 -- name: removing
 -- since: 4.4
 -- A procedure that deletes a message by its seq. With a list of seqs, SQLite may scan the table if statistics are old.

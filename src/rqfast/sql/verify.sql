@@ -412,6 +412,12 @@ WHERE {in_page(p.token)} ORDER BY p.token LIMIT :rows
 SELECT p.prefix, p.* FROM {limits} p
 WHERE {in_page(p.prefix)} ORDER BY p.prefix LIMIT :rows
 
+-- name: page_ended
+-- parameters: start, skip, rows
+-- key: text
+SELECT p.prefix, p.* FROM {ended} p
+WHERE {in_page(p.prefix)} ORDER BY p.prefix LIMIT :rows
+
 -- name: page_limit_counts
 -- parameters: start, skip, rows
 -- key: text

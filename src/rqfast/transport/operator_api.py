@@ -8,6 +8,7 @@ from typing import Any
 
 import orjson
 
+from .._core import check_id
 from ..backends.base import Rows
 from ..error_kinds import Summary, kind_of
 from ..group_filter import prefix_upper_bound
@@ -52,6 +53,10 @@ class OperatorApi:
         """Count the messages of some groups up to an id."""
         pages = (_json(groups[start : start + PAGE]) for start in range(0, len(groups), PAGE))
         return sum(self._rows("stats_up_to", page, up_to)[0][0] for page in pages)
+
+    def can_remove_limit(self, prefix: str) -> bool:
+        """Return whether there is a limit with this prefix, or an interrupted removal of one."""
+        return bool(self._rows("limit_there", _json([prefix and check_id(prefix, "prefix")]))[0][0])
 
     def count_paused(self) -> int:
         """Count the messages that wait because their group is paused."""

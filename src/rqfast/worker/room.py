@@ -163,7 +163,7 @@ class AdaptiveRoom(Room):
         if time.monotonic() - self._limits.read_at > MAX_LIMITS_AGE:
             return 0
         prefixes = self._limits.prefixes
-        if limited := prefixes and sum([group.startswith(prefixes) for group in self._groups]):
+        if limited := prefixes and sum(map(prefixes.match, self._groups)):
             # Each message under a limit must find a slot at once.
             largest = min(largest, self._base * len(self._groups) / limited)
         return int(largest)
@@ -189,7 +189,7 @@ class AdaptiveRoom(Room):
         prefixes = self._limits.prefixes
         if not prefixes or self.may_wait:
             return claimed
-        limited = [one for one in claimed if one.message.group_id.startswith(prefixes)]
+        limited = [one for one in claimed if prefixes.match(one.message.group_id)]
         for one in limited:
             one.goes_first = True
         surplus = set(limited[self._base :])

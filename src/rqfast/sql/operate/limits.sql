@@ -6,16 +6,16 @@
 prefix, upto, running, claims, seconds
 
 -- operation: limit
-limit_set, limit_trim, limit_count, limit_sizes_clear, limit_sizes_fill,
-m_running, occupied, room, limit_claim_drop, limit_claim, limit_refuse_drop, limit_refuse, limit_old
+-- Only the first limit creates objects. Each change of the schema makes all other connections read it again.
+limit_set, limit_trim, limit_count, limit_size, m_running, occupied, room, limit_claim, limit_refuse, limit_old
 
 -- operation: limit_rate
-limit_set, limit_trim, limit_count, limit_sizes_clear, limit_sizes_fill,
-m_running, occupied, room, limit_claim_drop, limit_claim, limit_refuse_drop, limit_refuse, limit_old,
+limit_set, limit_trim, limit_count, limit_size, m_running, occupied, room, limit_claim, limit_refuse, limit_old,
 limit_log, limit_drop
 
 -- operation: end_limit
-limit_remove, limit_uncount, limit_forget, limit_sizes_clear, limit_sizes_fill, limit_step, limit_wake, operate_ready
+-- If groups still wait after the first step, the trigger limit_ends notes that in {ended}.
+limit_wake, limit_remove, limit_uncount, limit_forget, limit_unsize, limit_step, ended_forget
 
 -- name: limit_set
 INSERT INTO {limits}(prefix,upto,running,claims,seconds)
@@ -43,25 +43,36 @@ DELETE FROM {limit_counts} WHERE prefix=:limit->>{limit.prefix}
 -- name: limit_forget
 DELETE FROM {limit_claims} WHERE prefix=:limit->>{limit.prefix}
 
--- name: limit_step
--- Save the next groups that waited for the removed limit.
-UPDATE {lane} SET (upto,picked)=(
-    SELECT iif(count(*)=:step_size,1,NULL),json_group_array(id) FROM (
-        SELECT g.group_id AS id FROM {groups} g INDEXED BY {g_wait}
-        WHERE g.waits_for=:limit->>{limit.prefix} AND g.paused=0
-        ORDER BY g.priority DESC,g.turn,g.rowid LIMIT :step_size
-    )
-)
-WHERE lane=:lane
+-- fragment: free_line
+-- Free the next groups that wait for the removed limit {x}.
+UPDATE {groups} INDEXED BY {g_key} SET waits_for=NULL, ready_at=iif(ready_at={LIMITED},0,ready_at)
+WHERE group_id IN (SELECT group_id {in_line({x})} ORDER BY {line_order} LIMIT :step_size)
 
 -- name: limit_wake
-UPDATE {groups} INDEXED BY {g_key} SET waits_for=NULL WHERE group_id IN (SELECT value FROM {picked})
+{free_line(:limit->>{limit.prefix})}
 
--- name: limit_sizes_clear
-DELETE FROM {limit_sizes}
+-- name: limit_step
+-- Another step follows while groups wait.
+UPDATE {lane} SET upto=nullif(EXISTS(SELECT 1 {in_line(:limit->>{limit.prefix})}),0) WHERE lane=:lane
 
--- name: limit_sizes_fill
-INSERT OR IGNORE INTO {limit_sizes}(size) SELECT length(prefix) FROM {limits}
+-- name: ended_line
+-- This statement and the next two are one step of an interrupted removal. If the limit was set again since, the groups
+-- are its line.
+UPDATE {limits} SET again=0 WHERE prefix=(SELECT min(prefix) FROM {ended})
+
+-- name: ended_wake
+{free_line((SELECT min(prefix) FROM {ended}))}
+
+-- name: ended_forget
+DELETE FROM {ended} WHERE NOT EXISTS(SELECT 1 {in_line({ended}.prefix)})
+    OR EXISTS(SELECT 1 FROM {limits} l WHERE l.prefix={ended}.prefix AND l.again IS NOT NULL)
+
+-- name: limit_size
+INSERT OR IGNORE INTO {limit_sizes}(size) SELECT length(:limit->>{limit.prefix})
+
+-- name: limit_unsize
+DELETE FROM {limit_sizes} WHERE size=length(:limit->>{limit.prefix})
+    AND NOT EXISTS(SELECT 1 FROM {limits} WHERE length(prefix)=length(:limit->>{limit.prefix}))
 
 -- fragment: is_claim
 -- Only claims give a group the current turn.
@@ -105,7 +116,9 @@ END
 -- name: limited_prefixes
 -- The groups whose leases should not be held ahead, and whether that is urgent. A rate counts claims, so messages that
 -- pile up in a client would start faster than it allows. While the queue is paused, it is urgent for all groups.
-SELECT prefix,claims IS NOT NULL FROM {limits} UNION ALL SELECT '',1 FROM {state} WHERE paused
+SELECT json_group_array(prefix),json_group_array(prefix) FILTER(WHERE is_urgent) FROM (
+    SELECT prefix,claims IS NOT NULL AS is_urgent FROM {limits} UNION ALL SELECT '',1 FROM {state} WHERE paused
+)
 
 -- name: lines_due
 -- parameters: after, until

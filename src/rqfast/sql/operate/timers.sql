@@ -16,7 +16,8 @@ headers, time
 
 -- operation: run_timers
 timer_groups, timer_priority, timer_publish, timer_new_groups, expire, expire_delete, expire_never,
-operate_removes, timer_missed, timer_step, operate_ready, operate_drain, timer_next
+operate_removes, timer_missed, timer_step, operate_ready, operate_drain, ended_line, ended_wake, ended_forget,
+timer_next
 
 -- fragment: runs
 -- The timers j whose schedule s still has the expected next run.
@@ -133,8 +134,9 @@ WHERE name=timer.id
 )
 
 -- name: timer_next
--- Find the next timer. If more messages have expired than one step removes, it is still due.
-UPDATE {state} SET next_timer={first_timer}
+-- Find the next timer. It is still due if more messages have expired than one step removes, or if groups wait for a
+-- removed limit.
+UPDATE {state} SET next_timer=iif(EXISTS(SELECT 1 FROM {ended}),t,{first_timer})
 
 -- name: next_timer
 -- parameters: now

@@ -147,12 +147,17 @@ BEGIN
     WHERE rowid=NEW.r AND waits_for IS NOT NEW.wider;
 END
 
+-- fragment: unclaimed_until
+-- When a line is served again if nobody claims the groups that it has let out. Only clients without asks need that.
+-- With thousands of such lines, every claim would spend its time on them.
+{t}+iif((SELECT count(*) FROM {limits})>32,600,{HOLD})
+
 -- name: line_close
 -- After the claims. Set when each open line is due again, unless limit_free makes it due before.
 UPDATE {limits} INDEXED BY {l_again} SET again=(
     SELECT iif(l.places=0,l.until,coalesce(
         -- Groups are on their way to the free places. They wait for a claim, or for a wider limit.
-        (SELECT min(iif(ready_at=0,{t}+{HOLD},{NEVER})) FROM {ahead})
+        (SELECT min(iif(ready_at=0,{unclaimed_until},{NEVER})) FROM {ahead})
         -- The claims wanted fewer groups than there are places. If no group waits either, the line ends.
         ,(SELECT {t} {in_line(l.prefix)})
     ))
