@@ -31,7 +31,7 @@ test:
 # `check` skips the slowest modules, most of which start processes. It needs no server.
 SLOW = unit/test_demo unit/test_verify contract/test_cancelled contract/test_examples contract/test_exits \
 	contract/test_file_commits contract/test_forks contract/test_interrupts contract/test_left_behind \
-	contract/test_limits contract/test_locked \
+	contract/test_interrupted_calls contract/test_large_queues contract/test_limits contract/test_locked \
 	contract/test_operating_pause contract/test_processes contract/test_steps contract/test_storage contract/test_time \
 	contract/test_verify
 check: build lint

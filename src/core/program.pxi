@@ -285,7 +285,7 @@ cdef class Program:
         bound = [] if if_waiting else _take_large_events(messages)
         rows = _json(messages)
         if dedups:
-            self._add(DEDUP_PRUNE, [])
+            self._add(DEDUP_PRUNE, [len(messages)])
             self._add(DEDUP_TAKE, [rows, self.lane, window])
             if new_ids:
                 self._add(DEDUP_GUARD, [rows, self.lane, _json(new_ids)])

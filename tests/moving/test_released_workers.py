@@ -283,6 +283,33 @@ def test_a_run_is_settled_behind_a_hub_of_each_version(sources, version, tmp_pat
         assert queue.stats().messages == 396
 
 
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_the_groups_of_a_removal_that_the_release_did_not_finish_are_freed(sources, tmp_path, is_upgraded):
+    url = str(tmp_path / "queue.db")
+    if is_upgraded:
+        rqfast.connect(url).close()
+    program = f"""
+import contextlib, sqlite3, rqfast
+with rqfast.connect({url!r}) as queue, contextlib.closing(sqlite3.connect({url!r})) as db:
+    queue.limit("a/", running=2)
+    queue.publish_many((f"a/{{n}}", n) for n in range(5000))
+    running = queue.claim_many(limit=2)
+    assert queue.claim() is None
+    queue.nack_many(running)
+    db.execute("CREATE TRIGGER interrupt AFTER INSERT ON rqfast_lane WHEN NOT EXISTS(SELECT 1 FROM rqfast_limits) "
+               "BEGIN SELECT RAISE(ABORT,'interrupted'); END")
+    with contextlib.suppress(rqfast.RqfastError):
+        queue.limit("a/", None)
+    db.execute("DROP TRIGGER interrupt")
+    assert len(queue.claim_many(limit=5000)) < 5000
+"""
+    subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": str(sources["old"])}, check=True)
+    with rqfast.connect(url) as queue:
+        while queue.claim_many(limit=5000):
+            pass
+        assert queue.stats().running == 5000
+
+
 @pytest.mark.parametrize("call", ["claim_run", "claim_many"])
 def test_the_release_respects_a_run_and_counts_its_attempts(sources, tmp_path, call):
     url = str(tmp_path / "queue.db")

@@ -7,19 +7,20 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from rqfast import Message, connect
+from rqfast import Database, Message, connect
 from rqfast._core import for_prefix
 from rqfast.sql import Statements
 from rqfast.testing import Clock
 
-from .calls import CALLS, from_another_queue
+from .calls import CALLS, Counted, from_another_queue
 from .meter import Meter, Statistics, Work, growth, statistics_of
 from .shapes import NEVER, SHAPES, SOON, Queue, mixed
 
@@ -100,6 +101,14 @@ class Queues:
             from_another_queue(other, partial(self._counted, "another queue"))
         return self._meter.work
 
+    def work_after(self, fill: Callable[[Queue, int], None], size: int, count: Callable[..., None]) -> Work:
+        """Fill a new queue, and return what `count` counts in it."""
+        self._meter.work, self._clock = {}, Clock()
+        with self._open(self._folder / f"{size}.db") as queue:
+            fill(queue, size)
+            count(queue, self._meter.call, self._clock)
+        return self._meter.work
+
 
 @pytest.fixture
 def queues(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Queues:
@@ -122,11 +131,81 @@ def test_the_work_of_a_request_does_not_grow_with_the_queue(queues: Queues, shap
     assert not grown, "\n".join(f"{call}: {steps}" for call, steps in grown.items())
 
 
+def grown(queues: Queues, fill: Callable[[Queue, int], None], count: Callable[..., None]) -> dict[str, str]:
+    """Return the calls that need more steps after `fill` with the large size than with the small one."""
+    small, large = (queues.work_after(fill, size, count) for size in (SMALL, LARGE))
+    return growth(small, large, LARGE - SMALL, name_of)
+
+
+def test_a_page_of_groups_by_name_does_not_read_the_others(queues: Queues) -> None:
+    def pages(queue: Queue, counted: Counted, clock: Clock) -> None:
+        with counted("first page"):
+            page = queue.groups(order="name")
+        with counted("a page further on"):
+            assert len(queue.groups(order="name", after="a/old/2000/x")) == len(page) == 100
+
+    assert not grown(queues, SHAPES["ready"], pages)
+
+
+def test_tenants_that_nobody_serves_do_not_slow_down_other_claims(queues: Queues) -> None:
+    def tenants(queue: Queue, size: int) -> None:
+        for n in range(size // 25):
+            queue.limit(f"tenant-{n}/", running=1)
+        queue.publish_many((f"tenant-{n}/{order}", 0) for order in range(3) for n in range(size // 25))
+        assert not queue.ack_many(queue.claim_many(limit=size))
+
+    def mails(queue: Queue, counted: Counted, clock: Clock) -> None:
+        for only in ({"prefix": "mail/"},) * 3 + ({"group_id": "mail/1"}, {"min_priority": 4}):
+            clock.advance(5)
+            queue.publish("mail/1", 0, priority=4)
+            with counted(f"claim {only}"):
+                lease = queue.claim(**only)
+            queue.ack(lease)
+
+    assert not grown(queues, tenants, mails)
+
+
+def test_setting_a_limit_does_not_read_the_others(queues: Queues) -> None:
+    def change(queue: Queue, counted: Counted, clock: Clock) -> None:
+        with counted("set"):
+            queue.limit("b/new/0000/", running=1)
+        with counted("remove"):
+            queue.limit("b/new/0000/", None)
+
+    assert not grown(queues, SHAPES["many limits"], change)
+
+
+def test_opening_does_not_read_the_lanes_of_all_recent_clients(queues: Queues) -> None:
+    def clients(queue: Queue, size: int) -> None:
+        numbers = f"WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c WHERE n<{size})"
+        # No random name comes after these, so each opening reads the same number of rows.
+        Database(queue).execute(f"INSERT INTO rqfast_lane(lane,n,at) {numbers} SELECT 'z'||n,0,2e9 FROM c")
+
+    def opening(queue: Queue, counted: Counted, clock: Clock) -> None:
+        inside: Any = queue
+        with counted("open"):
+            connect(inside._dispatcher._database.path, clock=clock, hub=False).close()
+
+    assert not grown(queues, clients, opening)
+
+
+@pytest.mark.parametrize("shape", ["ready", "many limits", "full running limit", "line of all groups"])
+def test_stats_does_not_test_each_ready_group(queues: Queues, shape: str) -> None:
+    """A scan of an index takes about 6 steps for each row. The test of a group takes ten times as many."""
+
+    def stats(queue: Queue, counted: Counted, clock: Clock) -> None:
+        with counted("stats"):
+            assert queue.stats().groups >= SMALL - 1
+
+    small, large = (queues.work_after(SHAPES[shape], size, stats)["stats"].total() for size in (SMALL, LARGE))
+    assert large - small < 20 * (LARGE - SMALL)
+
+
 def test_every_statement_is_counted(queues: Queues) -> None:
     """A new statement needs a call in `calls.py` that runs it."""
     missing = {name for name, text in STATEMENTS.queue.items() if not text.startswith(("CREATE ", "DROP "))}
     # These run when a transport opens, and when it creates an index.
-    missing -= {"lane_open", "lane_prune", "prefix_guard"}
+    missing -= {"lane_open", "prefix_guard"}
     for shape in reversed(SHAPES):
         missing -= {name_of(text) for steps in queues.work(shape, SMALL, []).values() for text in steps}
         if not missing:

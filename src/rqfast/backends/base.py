@@ -176,8 +176,13 @@ class Backend(Protocol):
     async def lane_numbers(self, lanes: list[str]) -> dict[str, int]:
         """Return the number of the last applied request of each lane. A lane that is gone is missing."""
 
+    def begin_upkeep(self) -> bool:
+        """Return True once an hour if the caller must run `maintain`. A file does that between its transactions."""
+        return False
+
     async def maintain(self) -> None:
-        """Do the hourly maintenance."""
+        """Do the hourly upkeep."""
+        return
 
     async def close(self) -> None:
         """Close all connections."""

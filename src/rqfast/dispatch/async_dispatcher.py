@@ -43,7 +43,6 @@ from ..backends.base import Backend, Query, Rows
 from ..call_future import BatchedFuture, CallFuture, TaskFuture, cancel_tasks
 from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable, Undecided
 from ..options import TransportOptions, default_worker_id
-from ..sql.migrations import STATISTICS_CLEANUP_INTERVAL
 from . import notify
 from .claim_ahead import ClaimAhead
 from .combined_results import OnLost, accurate_error, first_failure
@@ -118,7 +117,7 @@ class Dispatcher:
         self._cleanup_priority: int | None = None
         self._background_tasks: set[asyncio.Task[None]] = set()
         self._reads: set[asyncio.Task[Any]] = set()
-        self._maintain_at = time.monotonic() + STATISTICS_CLEANUP_INTERVAL
+        self._upkeep: asyncio.Task[None] | None = None
         self.closed: bool = False
         self.drain_until: float = math.inf
         self._stopped = False
@@ -459,9 +458,8 @@ class Dispatcher:
             await asyncio.sleep(RETRY_DELAY)
 
     def _add_upkeep(self, batch: Batch) -> None:
-        if time.monotonic() > self._maintain_at:
-            self._maintain_at = time.monotonic() + STATISTICS_CLEANUP_INTERVAL
-            self._run_in_background(self._maintain())
+        if not self.closed and self._backend.begin_upkeep() and (self._upkeep is None or self._upkeep.done()):
+            self._upkeep = asyncio.ensure_future(self._maintain())
         if batch.lane == 0:
             batch.cleanup_priority, self._cleanup_priority = self._cleanup_priority, None
 
@@ -503,7 +501,7 @@ class Dispatcher:
         try:
             await self._backend.maintain()
         except RqfastError as error:
-            log.warning("the hourly maintenance failed, and claims may be slow until it succeeds: %s", error)
+            log.warning("the hourly upkeep failed, and claims may be slow until it succeeds: %s", error)
 
     def _closed_error(self, lane: int) -> RqfastError:
         if self._backend.lanes[lane].may_be_applied:
@@ -654,6 +652,7 @@ class Dispatcher:
                 await self.waiting_claims.close()
                 await self.claim_ahead.close()
                 await self.timers.close()
+                await cancel_tasks(self._upkeep)
                 self.drain_until = min(self.drain_until, time.monotonic() + timeout)
                 await self._drain()
             await self._backend.close()

@@ -27,9 +27,6 @@ log: logging.Logger = logging.getLogger("rqfast")
 SCHEMA_VERSION = CURRENT.number
 NO_TABLES = Version(0)
 
-# Seconds between two checks for statistics on the queue's tables.
-STATISTICS_CLEANUP_INTERVAL = 3600.0
-
 # The errors of an upgrade that another process has overtaken.
 _LOST_RACE = (
     "UNIQUE constraint failed: rqfast_schema",

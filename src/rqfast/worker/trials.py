@@ -30,7 +30,7 @@ class Trials:
     async def begin(self, delivery: Delivery) -> None:
         """Note that a crash from now on is that of this message."""
         delivery.trial = _name(delivery, delivery.message.attempts)
-        await self._write([[self._sql["trial_prune"]], [self._sql["trial_begin"], delivery.trial]])
+        await self._write([[self._sql["trial_begin"], delivery.trial]])
 
     async def end(self, delivery: Delivery) -> None:
         """Undo `begin`."""

@@ -16,6 +16,7 @@ from ..base import Backend, ClaimFilter, Query, Rows, WorkFound
 from ..clock import QueueClock
 from ..hub.address import chosen_hub
 from ..hub.client import HubClient
+from ..upkeep import Upkeep
 from .cluster import Cluster
 from .http import EXECUTE, READ_SNAPSHOT, READ_WEAK, RqliteClient, deadline_in
 from .lane import Lane, read_lane_numbers
@@ -66,6 +67,7 @@ class RqliteBackend(Backend):
         self._clock = QueueClock(options.clock)
         self.clock: QueueClock = self._clock
         self.now: Callable[[], float] = self._clock.now
+        self._upkeep = Upkeep(self.statements, self._clock)
         self._client = RqliteClient(
             Cluster(nodes, discover), auth=auth, ssl=ssl, lane_table=self.statements.names["lane"]
         )
@@ -116,7 +118,7 @@ class RqliteBackend(Backend):
         await self.hub.open(self.database_id)
 
     def _setup(self, timeout: float) -> QueueSetup:
-        return QueueSetup(self._client, self.statements, self._options, self._clock, deadline_in(timeout))
+        return QueueSetup(self._client, self.statements, self._options, self._clock, deadline_in(timeout), self._upkeep)
 
     async def find_work(self, filters: list[ClaimFilter]) -> list[WorkFound]:
         """Ask the leader. If another node answers, waiting claims are only delayed."""
@@ -169,9 +171,17 @@ class RqliteBackend(Backend):
     async def lane_numbers(self, lanes: list[str]) -> dict[str, int]:
         return await read_lane_numbers(self._client, self.statements, lanes, self.timeout)
 
+    def begin_upkeep(self) -> bool:
+        if is_due := self._upkeep.is_due:
+            self._upkeep.postpone()
+        return is_due
+
     async def maintain(self) -> None:
-        """Remove planner statistics, which would make claims slow."""
+        """Remove planner statistics, which would make claims slow, and old rows."""
         await self._setup(self.timeout).forget_statistics()
+        start: str | None = ""
+        while start is not None:
+            start = await self._setup(self.timeout).prune(start)
 
     async def close(self) -> None:
         await self.hub.close()

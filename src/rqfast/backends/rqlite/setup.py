@@ -15,6 +15,7 @@ from ...options import TransportOptions
 from ...sql import Statements, migrations
 from ..base import Rows
 from ..clock import JUMP_THRESHOLD, OBSERVE_SECONDS, QueueClock, Reading, log_refused, needs_jump, needs_observation
+from ..upkeep import Upkeep
 from .http import EXECUTE, READ_LINEARIZABLE, READ_WEAK, RqliteClient
 from .identity import DELAY
 
@@ -33,6 +34,7 @@ class QueueSetup:
     options: TransportOptions
     clock: QueueClock
     deadline: Callable[[], float]
+    upkeep: Upkeep
 
     async def run(self, lanes: Sequence[str], *, is_open: bool = False) -> None:
         """Open the queue, register lanes.
@@ -49,11 +51,15 @@ class QueueSetup:
             await self._create_tables()
             await self._check_tables()
         await self._start_clock()
-        queue = self.statements.queue
-        await self._write(
-            [queue["lane_open"], orjson.dumps(list(lanes)).decode(), self.clock.now()], [queue["lane_prune"]]
-        )
+        opening = [self.statements.queue["lane_open"], orjson.dumps(list(lanes)).decode(), self.clock.now()]
+        await self._write(opening, *self.upkeep.at_opening(lanes[0]))
         await self.forget_statistics()
+
+    async def prune(self, start: str) -> str | None:
+        """Run one round of the upkeep. Return the start of the next one, or None."""
+        await self._write(*self.upkeep.round(start))
+        [[left]] = await self._read(self.upkeep.left(), reads=_first_cells)
+        return None if left is None else str(left)
 
     async def forget_statistics(self) -> None:
         """Remove the planner's statistics of the queue's tables. They lead to full table scans."""

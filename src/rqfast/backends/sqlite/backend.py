@@ -207,9 +207,6 @@ class SqliteBackend(Backend):
     async def lane_numbers(self, lanes: list[str]) -> dict[str, int]:
         return await asyncio.get_running_loop().run_in_executor(self._thread, self._database.lane_numbers, lanes)
 
-    async def maintain(self) -> None:
-        """Do nothing. `SqliteDatabase` removes planner statistics itself."""
-
     async def close(self) -> None:
         await self.hub.close()
         if not self._is_clone:

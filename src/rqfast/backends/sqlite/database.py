@@ -50,6 +50,7 @@ from ..clock import (
     time_from_boot,
 )
 from ..other_queues import other_queues
+from ..upkeep import Upkeep
 from .connection import Connection
 from .errors import check_writable, is_busy, is_missing, translate_error
 from .files import warn_of_links
@@ -62,6 +63,8 @@ SYNCHRONOUS = ("OFF", "NORMAL", "FULL", "EXTRA")
 MAX_BATCH_SIZE = 2 << 20
 # How long a batch of streams waits for a lock at once, in seconds. It is sent again, and Ctrl-C cannot end the wait.
 STREAM_BUSY_TIMEOUT = 0.1
+# The same for the upkeep. The next batch tries it again.
+UPKEEP_BUSY_TIMEOUT = 0.05
 
 
 def _prepare(synchronous: str, busy_timeout: float, db: sqlite3.Connection) -> None:
@@ -126,7 +129,8 @@ class SqliteDatabase:
         self._singles = count(1)
         # The last batch, its program and the rows of the statements so far, until its callers have their results.
         self._sent: tuple[Batch, Program | SingleProgram, list[Any]] | None = None
-        self._cleanup_at = 0.0
+        self._upkeep = Upkeep(self.statements, self.clock)
+        self._prune_start = ""
 
     # -- opening ------------------------------------------------------------------------------------------
 
@@ -212,7 +216,6 @@ class SqliteDatabase:
 
     def _forget_statistics(self) -> None:
         """Remove the planner statistics of the queue's tables. They can cause full table scans."""
-        self._cleanup_at = time.monotonic() + migrations.STATISTICS_CLEANUP_INTERVAL
         opening = self.statements.opening
         tables = orjson.dumps(migrations.expected(self.statements)).decode()
         if self.read(opening["statistics_there"])[0][0] and self.read(opening["statistics_read"], tables)[0][0]:
@@ -263,7 +266,7 @@ class SqliteDatabase:
 
     def _new_lane(self) -> str:
         name = uuid.uuid4().hex[:16]
-        self._transaction([self.lane_statements(name)[0], [self.statements.queue["lane_prune"]]])
+        self._transaction([self.lane_statements(name)[0], *self._upkeep.at_opening(name)])
         return name
 
     # -- running ------------------------------------------------------------------------------------------
@@ -276,7 +279,7 @@ class SqliteDatabase:
             StatementError, SchemaError: SQLite refused. Nothing was applied.
         """
         self._connection()
-        self._forget_hourly()
+        self._keep_up()
         if self.path == ":memory:":
             self._create_other_queues(batch)
         timeouts = self._lock_timeouts(batch) if batch.stream_calls == batch.rows else None
@@ -392,6 +395,7 @@ class SqliteDatabase:
 
     def run_together(self, requests: list[Request]) -> list[Reply]:
         """Run the requests of several lanes as one transaction. See `Backend`."""
+        self._keep_up()
         program = merge(self._texts, requests)
         try:
             replies = program.replies(self._transaction(program.statements(self.clock.now())))
@@ -420,13 +424,22 @@ class SqliteDatabase:
             raise Unavailable(f"{self.path}: a dedup_id expired during this call; nothing was applied, try again")
         return dict(rows)
 
-    def _forget_hourly(self) -> None:
-        if time.monotonic() < self._cleanup_at:
+    def _keep_up(self) -> None:
+        """Run one round of the hourly upkeep if it is due. It stays due while old rows are left."""
+        if not self._upkeep.is_due:
             return
+        left = None
         try:
+            self._transaction(self._upkeep.round(self._prune_start), timeouts=(UPKEEP_BUSY_TIMEOUT,) * 2)
             self._forget_statistics()
+            [[left]] = self.read(*self._upkeep.left())
         except sqlite3.Error as error:
-            log.warning("%s: statistics could not be removed, claims may be slow: %s", self.path, error)
+            if is_busy(error):
+                return
+            log.warning("%s: the hourly upkeep failed, and claims may be slow until it succeeds: %s", self.path, error)
+        self._prune_start = left or ""
+        if left is None:
+            self._upkeep.postpone()
 
     def resolve(self, batch: Batch, reply: Reply) -> ReplySummary:
         outcome = batch.resolve(reply, self.clock.now(), self._decode, self.clock.now)

@@ -31,12 +31,15 @@ FROM (SELECT ? AS step)
 -- An import without new rows has used its name too.
 UPDATE {imports} SET used_at={t} WHERE name=?->>{import.name}
 
+-- fragment: old_imports
+FROM {imports} p INDEXED BY {i_used} WHERE p.used_at<={x}-{IMPORT_SECONDS}
+
+-- fragment: delete_imports
+DELETE FROM {imports} WHERE name IN (SELECT p.name {old_imports({x})} ORDER BY p.used_at,p.name LIMIT 100)
+
 -- name: import_prune
 -- Each import adds at most one name, and deletes many old ones.
-DELETE FROM {imports} WHERE name IN (
-    SELECT p.name FROM {imports} p INDEXED BY {i_used} WHERE p.used_at<={t}-{IMPORT_SECONDS}
-    ORDER BY p.used_at,p.name LIMIT 100
-)
+{delete_imports({t})}
 
 -- name: imports_list
 -- parameters: now

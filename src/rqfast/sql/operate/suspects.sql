@@ -17,10 +17,6 @@ INSERT OR REPLACE INTO {trials}(attempt,at) VALUES(?,{t})
 -- The attempt has ended, or other messages run next to it.
 DELETE FROM {trials} WHERE attempt=?
 
--- name: trial_prune
--- A row stays if an operator removes its message after the crash. Forget it after 30 days.
-DELETE FROM {trials} INDEXED BY {t_at} WHERE at<{t}-2592000
-
 -- name: trials_found
 -- parameters: attempts
 -- Those of these interrupted attempts that ran alone.

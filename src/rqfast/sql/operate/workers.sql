@@ -10,8 +10,7 @@ SELECT worker->>{worker.id},{t},{t},worker->>{worker.about} FROM (SELECT ? AS wo
 ON CONFLICT(id) DO UPDATE SET seen_at=excluded.seen_at, about=excluded.about
 
 -- name: worker_left
--- Delete this worker, and those that ended without a word a day ago.
-DELETE FROM {workers} WHERE id=?->>{worker.id} OR seen_at<{t}-86400
+DELETE FROM {workers} WHERE id=?->>{worker.id}
 
 -- name: selections_save
 -- short: worker=j
@@ -20,7 +19,7 @@ INSERT OR REPLACE INTO {selections}(id,seen_at,filters)
 SELECT worker->>{worker.id},{t},worker->>{worker.about} FROM (SELECT ? AS worker)
 
 -- name: selections_drop
--- Runs after worker_left.
+-- Runs after worker_left and prune_workers.
 DELETE FROM {selections} WHERE id NOT IN (SELECT id FROM {workers})
 
 -- fragment: alive

@@ -1,9 +1,16 @@
 -- Dedup ids. Each points to the seq of the first message that had it. :rows is the same as in publish.sql.
 
+-- fragment: expired_ids
+-- The ids that are free at {x}, oldest first.
+SELECT d.id FROM {dedup} d INDEXED BY {d_until} WHERE d.until<={x} ORDER BY d.until,d.id
+
+-- fragment: delete_ids
+DELETE FROM {dedup} WHERE id IN ({x})
+
 -- name: dedup_prune
--- Delete expired ids, a limited number at a time.
-DELETE FROM {dedup}
-WHERE id IN (SELECT d.id FROM {dedup} d INDEXED BY {d_until} WHERE d.until<={t} ORDER BY d.until,d.id LIMIT 2000)
+-- parameters: new_rows
+-- Delete more expired ids than the request can add, but few enough for a short transaction.
+{delete_ids({expired_ids({t})} LIMIT max({PRUNE_STEP},2*:new_rows))}
 
 -- name: dedup_take
 -- parameters: rows, lane, window

@@ -8,11 +8,6 @@
 INSERT OR IGNORE INTO {lane}(lane,n,at)
 SELECT value,0,max(:now,{t}) FROM json_each(:lanes)
 
--- name: lane_prune
--- Delete lanes unused for a day. Their clients are gone.
-DELETE FROM {lane}
-WHERE lane IN (SELECT p.lane FROM {lane} p WHERE p.at<{t}-86400 ORDER BY p.lane LIMIT 500)
-
 -- fragment: next_number
 -- NULL unless :number is the lane's next number.
 CASE WHEN {noted(n)}=:number-1 THEN :number END
