@@ -9,7 +9,7 @@ import pytest
 
 from rqfast.errors import Unavailable
 from rqfast.web import shared_reads
-from rqfast.web.shared_reads import INTERVAL, MAX_RESULTS, SharedReads
+from rqfast.web.shared_reads import INTERVAL, MAX_RESULTS, THREADS, SharedReads
 
 
 class Clock:
@@ -94,3 +94,44 @@ def test_only_the_latest_results_are_kept(reads: SharedReads) -> None:
         reads.get(n, lambda: 1)
         reads.get(0, lambda: 1)
     assert sorted(reads._entries) == [0, *range(2, MAX_RESULTS + 1)]
+
+
+def test_actions_add_no_reads_next_to_a_slow_one(
+    reads: SharedReads, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    began, go_on, numbers = threading.Event(), threading.Event(), iter(range(9))
+
+    def read() -> int:
+        number = next(numbers)
+        began.set()
+        go_on.wait(30)
+        return number
+
+    with monkeypatch.context() as impatient:
+        impatient.setattr(shared_reads, "FIRST_WAIT", 0.0)
+        reads.get("key", read)
+        began.wait(30)
+        for seconds in (5, 10, 15):
+            clock.now += 5
+            reads.expire()
+            reading = reads.get("key", read)
+            assert (reading.value, reading.error, reading.waited) == (None, "", seconds)
+    go_on.set()
+    # The first result may be from before the actions. So it is read once more, without the pause after a slow read.
+    assert [reads.get("key", read).value for _ in range(3)][1:] == [1, 1]
+
+
+def test_a_read_whose_result_is_not_kept_does_not_run(reads: SharedReads, monkeypatch: pytest.MonkeyPatch) -> None:
+    go_on, ran = threading.Event(), []
+
+    def read() -> int:
+        ran.append(go_on.wait(30))
+        return 1
+
+    with monkeypatch.context() as impatient:
+        impatient.setattr(shared_reads, "FIRST_WAIT", 0.0)
+        for n in range(5 * MAX_RESULTS):
+            reads.get(n, read)
+    go_on.set()
+    assert reads.get(5 * MAX_RESULTS - 1, read).value == 1
+    assert len(ran) <= MAX_RESULTS + THREADS

@@ -37,11 +37,13 @@ class Reading(Generic[T]):
         value: The result. None if there has been none yet.
         age: The seconds since it was read.
         error: Why it could not be read again, or "".
+        waited: For how many seconds a newer result has been on its way.
     """
 
     value: T | None
     age: float
     error: str
+    waited: float = 0.0
 
 
 @dataclass(slots=True)
@@ -52,6 +54,10 @@ class _Entry:
     due_at: float = 0.0
     is_outdated: bool = True
     running: Future[None] | None = None
+    asked_at: float = 0.0
+    is_slow: bool = False
+    # Whether the running read began before the last change.
+    is_overtaken: bool = False
 
 
 class SharedReads:
@@ -69,22 +75,35 @@ class SharedReads:
         with self._lock:
             entry = self._entries[key] = self._entries.pop(key, _Entry())
             if len(self._entries) > MAX_RESULTS:
-                del self._entries[next(iter(self._entries))]
+                dropped = self._entries.pop(next(iter(self._entries)))
+                if dropped.running is not None:
+                    dropped.running.cancel()
             if entry.running is None and now >= entry.due_at:
-                entry.running = self._pool.submit(self._refresh, entry, read)
+                entry.asked_at, entry.running = now, self._pool.submit(self._refresh, entry, read)
             running = entry.running
         if running is not None:
             is_old = entry.is_outdated or now > entry.due_at + OLD_AFTER
             wait([running], FIRST_WAIT if entry.value is None else OLD_WAIT if is_old else SHORT_WAIT)
-        return Reading(cast("T | None", entry.value), self._now() - entry.read_at, entry.error)
+        now = self._now()
+        waited = 0.0 if entry.running is None else now - entry.asked_at
+        return Reading(cast("T | None", entry.value), now - entry.read_at, entry.error, waited)
 
     def expire(self) -> None:
         """Make the next viewers wait for new results, because an action has changed the queue."""
         with self._lock:
-            # Reads that are running may return the old state. They write it to the old entries.
-            self._entries = {
-                key: _Entry(entry.value, entry.read_at, entry.error) for key, entry in self._entries.items()
-            }
+            self._entries = {key: self._expired(entry) for key, entry in self._entries.items()}
+
+    def _expired(self, entry: _Entry) -> _Entry:
+        if entry.running is not None:
+            if not entry.running.running():  # It waits for a thread, so it will see the change.
+                entry.is_outdated = True
+                return entry
+            if entry.is_slow or self._now() - entry.asked_at > INTERVAL:
+                # Repeat it when it has ended. Otherwise, each action would add a heavy read next to it.
+                entry.is_overtaken = True
+                return entry
+        # A read that is running may return the old state. It writes that to the old entry.
+        return _Entry(entry.value, entry.read_at, entry.error, is_slow=entry.is_slow)
 
     def close(self) -> None:
         """End the threads after their current reads."""
@@ -99,8 +118,9 @@ class SharedReads:
             entry.error = describe_error(error)
         finally:
             with self._lock:
-                entry.due_at = start + max(INTERVAL, (self._now() - start) / MAX_LOAD)
-                entry.running = None
+                seconds = self._now() - start
+                entry.due_at = 0.0 if entry.is_overtaken else start + max(INTERVAL, seconds / MAX_LOAD)
+                entry.running, entry.is_slow, entry.is_overtaken = None, seconds > INTERVAL, False
 
 
 def describe_error(error: Exception) -> str:
