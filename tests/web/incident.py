@@ -28,6 +28,29 @@ def running(worker, queue):
 
 
 @contextmanager
+def blocked(url, queue, hung="hung"):
+    """Run a worker that serves shop/ and the group `hung`, whose handler is past its timeout."""
+    worker, may_end = rqfast.Worker(url, queue=queue._options.queue, name="shop"), threading.Event()
+
+    @worker.subscriber(group=hung, timeout=0.05)
+    def report(event):
+        may_end.wait(100)
+
+    @worker.subscriber(prefix="shop/")
+    async def remind(event, ctx: rqfast.Context) -> None:
+        await ctx.sleep(3600)
+
+    queue.publish(hung, 1)
+    with running(worker, queue):
+        try:
+            wait_until(lambda: "the report", lambda: bool(queue.workers()[0].overdue))
+            yield
+        finally:
+            queue.pause()
+            may_end.set()
+
+
+@contextmanager
 def shop(url, queue):
     """Run a worker under which the group shop/sleeps sleeps, and shop/fails has a dead letter."""
     worker = rqfast.Worker(url, queue=queue._options.queue, name="shop" * 20)

@@ -18,15 +18,18 @@ import pytest
 
 import rqfast
 from tests.cluster import Cluster, free_port, wait_until
-from tests.web.incident import dead_letter, shop
+from tests.web.incident import blocked, dead_letter, shop
 
 BROWSER = os.environ.get("RQFAST_BROWSER") or shutil.which("chromium") or shutil.which("google-chrome")
 try:
     from playwright.sync_api import Browser, Page, Route, expect, sync_playwright
 except ModuleNotFoundError:
-    BROWSER = None
+    pytest.skip("the package playwright is not installed", allow_module_level=True)
 if BROWSER is None:
-    pytest.skip("no browser: install playwright and chromium", allow_module_level=True)
+    pytest.skip("no browser: install chromium, or name one in RQFAST_BROWSER", allow_module_level=True)
+
+# The default of 5 s is too short on a busy machine.
+expect.set_options(timeout=30_000)
 
 # Of a desktop and of a phone: width, height and colours
 SIZES: tuple[tuple[int, int, Any], ...] = ((1280, 900, "light"), (390, 844, "dark"))
@@ -105,7 +108,7 @@ def test_the_page_updates_itself_and_says_if_it_cannot(show: Show, queue: rqfast
     page.evaluate("document.querySelector('.tile').isSame = true")
     ready.focus()
     queue.publish_many((f"g{n}", n) for n in range(41))
-    expect(ready).to_contain_text("42", timeout=15_000)
+    expect(ready).to_contain_text("42")
     assert page.evaluate("document.querySelector('.tile').isSame"), "it must change the text, not replace the page"
     expect(ready).to_be_focused()
 
@@ -115,12 +118,12 @@ def test_the_page_updates_itself_and_says_if_it_cannot(show: Show, queue: rqfast
         lambda route: route.fulfill(body="<h1>Please log in</h1>", content_type="text/html"),
     )
     for answer in answers:
-        expect(page.locator("#offline")).to_be_hidden(timeout=15_000)
+        expect(page.locator("#offline")).to_be_hidden()
         page.route("**/*", answer)
-        expect(page.locator("#offline")).to_be_visible(timeout=15_000)
+        expect(page.locator("#offline")).to_be_visible()
         expect(ready).to_contain_text("42")
         page.unroute("**/*")
-    expect(page.locator("#offline")).to_be_hidden(timeout=15_000)
+    expect(page.locator("#offline")).to_be_hidden()
 
 
 # Question, key, clicks after "Find", answer
@@ -226,14 +229,17 @@ def test_the_numbers_and_lists_of_an_incident_are_readable(show, queue):
     queue.publish("nested", {"items": [7]}, key="nested")
     page = show("--payload")
     page.set_viewport_size({"width": 390, "height": 844})
+    expect(page.locator(".tile")).to_have_count(8)
     assert sum(map(int, page.locator(".tile:not(.dead) b").all_inner_texts())) == queue.stats().messages
 
     page.goto("/message?find=nested")
+    expect(page.get_by_label("Payload")).to_be_visible()
     assert '{\n  "items": [\n    7\n  ]\n}' in page.locator("pre").all_inner_texts()
 
     page.goto("/dead?prefix=a/")
     seen = []
     while True:
+        expect(page.get_by_role("heading", name="Newest first")).to_be_visible()
         # An inline element has one rectangle for each of its lines.
         assert set(page.locator(".time:visible").evaluate_all("all => all.map(e => e.getClientRects().length)")) == {1}
         seen += map(int, re.findall(r"Message (\d+)", page.get_by_role("main").inner_text()))
@@ -264,13 +270,103 @@ def test_every_action(show: Show, queue: rqfast.Transport[Any]) -> None:
     assert queue.find("order-2") == []
 
 
+def assert_fits(page: Page) -> None:
+    for width, height, colours in SIZES:
+        page.set_viewport_size({"width": width, "height": height})
+        page.emulate_media(color_scheme=colours)
+        assert page.evaluate("document.documentElement.scrollWidth") == width, page.url
+
+
+def test_the_overview_leads_to_the_cause_of_each_large_group(show, queue, url):
+    causes = {
+        "paused": "until someone resumes it",
+        "typo" * 40: "no live subscription matches it",
+        "hung": "its handler is past its timeout",
+        "retrying": "next attempt at",
+    }
+    with blocked(url, queue):
+        queue.publish_many((name, n) for size, name in enumerate(reversed(causes), 1) for n in range(size * 10))
+        page = show()
+        for place, (name, cause) in enumerate(causes.items()):
+            row = page.locator("#blockers tbody tr").nth(place)
+            expect(row).to_contain_text(cause)
+            assert_fits(page)
+            row.get_by_role("link").click()
+            expect(page.get_by_role("heading", level=1)).to_have_text(f"Group {name}")
+            expect(page.get_by_role("main")).to_contain_text(cause)
+            assert_fits(page)
+            page.get_by_role("link", name="Overview").click()
+
+
+def test_search_finds_groups(show, queue):
+    queue.publish_many((f"customer-{n}", n) for n in range(1, 30))
+    queue.publish("other", 1, key="customer-1")
+    page = show()
+    page.get_by_role("searchbox").fill("customer-1")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("article")).to_contain_text("other")
+    expect(page.locator("tbody a")).to_have_text(["customer-1", *(f"customer-1{n}" for n in range(9))])
+    assert_fits(page)
+    page.get_by_role("link", name="All groups that begin with this text").click()
+    expect(page.locator("tbody a")).to_have_count(11)
+
+
+def test_each_tab_stays_in_its_queue(show, queue, url):
+    name = "orders_of_the_whole_shop"
+    with rqfast.connect(url, queue=name) as orders:
+        orders.publish("running", 1)
+        page = show("--write")
+        first_tab = page.context.new_page()
+        first_tab.goto("/group?name=running")
+
+        page.goto("/groups")
+        page.locator("#queues summary").click()
+        assert_fits(page)
+        page.get_by_role("link", name=name).click()
+        expect(page.locator("#queues summary")).to_have_text(f"queue {name}")
+        expect(page.locator("tbody a")).to_have_text(["running"])
+        orders.publish("late", 1)
+        expect(page.locator("tbody a")).to_have_text(["running", "late"])
+        page.get_by_label("Name begins with").fill("r")
+        page.get_by_role("button", name="Show").click()
+        expect(page.locator("tbody a")).to_have_text(["running"])
+        page.get_by_role("button", name="Delete messages").click()
+        expect(page.get_by_role("main")).to_contain_text(f"Delete 1 message in queue {name}?")
+        press_buttons(page, "Delete", result="Deleted 1 message.")
+        page.get_by_label("Message id, key or group").fill("la")
+        page.keyboard.press("Enter")
+        expect(page.locator("tbody a")).to_have_text(["late"])
+
+        press_buttons(first_tab, "Pause", result="Paused 1 group.")
+        assert (orders.stats().messages, orders.stats().paused) == (1, 0)
+        assert (queue.stats().messages, queue.stats().paused) == (5, 2)
+
+    page.wait_for_load_state()
+    for close in (lambda: page.keyboard.press("Escape"), page.locator("footer").click):
+        page.locator("#queues summary").press("Enter")
+        expect(page.get_by_role("link", name="(default)")).to_be_visible()
+        close()
+        expect(page.get_by_role("link", name="(default)")).to_be_hidden()
+
+
+def test_the_command_starts_with_a_queue_that_exists_and_can_hide_the_others(show, tmp_path):
+    url = str(tmp_path / "named.db")
+    for name in ("mails", "orders"):
+        rqfast.connect(url, queue=name).close()
+    expect(show(url=url).locator("#queues summary")).to_have_text("queue mails")
+    page = show("--queue", "orders", url=url)
+    expect(page.get_by_role("link", name="queue orders")).to_be_visible()
+    assert "mails" not in page.content()
+    assert page.goto("/queues/mails/").status == 404
+
+
 @pytest.mark.cluster("three nodes")
 def test_without_a_leader_it_shows_the_nodes_and_the_last_numbers(show: Show) -> None:
     with Cluster(3) as cluster:
         with rqfast.connect(cluster.url) as queue:
             queue.publish_many((f"g{n}", n) for n in range(7))
         page = show(url=cluster.url)
-        nodes = page.locator("tbody tr")
+        nodes = page.locator("#nodes tbody tr")
         expect(page.locator(".tile", has_text="ready")).to_contain_text("7")
         expect(nodes.filter(has_text="leader")).to_have_count(1)
         first = cluster.leader()

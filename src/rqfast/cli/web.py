@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import socket
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Annotated
 
 import typer
 
-from ..errors import ConfigError
+from .. import old_forms
+from ..backends.schema_admin import read_schema
+from ..database_url import DatabaseUrl
+from ..errors import ConfigError, RqfastError
+from ..sql.migrations import needs_upgrade
 from .console import print_text
-from .database import only_queue, resolve_database
+from .database import resolve_database
 from .exit_codes import InvalidUsage
 from .log import log_to_stderr
 from .options import Queue, Url, UrlFirst
@@ -34,7 +39,7 @@ def web(
     write: Annotated[bool, typer.Option("--write", help="Allow actions, such as pause and redrive.")] = False,
     payload: Annotated[bool, typer.Option("--payload", help="Show payloads and headers.")] = False,
 ) -> None:
-    """Serve a web page that shows a queue.
+    """Serve a web page that shows the queues of a database, or only the one that --queue names.
 
     Others can reach the page only with --host. Then it needs a password: RQFAST_WEB_AUTH=user:password.
     """
@@ -46,7 +51,8 @@ def web(
     except ModuleNotFoundError as error:
         raise ConfigError("the web page needs more packages: pip install '.[web]' in rqfast's clone") from error
     where = resolve_database(database or url)
-    queue = only_queue(where) if queue is None else queue
+    all_queues = queue is None
+    queue = _first_queue(where) if all_queues else queue
     auth = os.environ.get(AUTH_VARIABLE, "")
     if auth and not all(auth.partition(":")):
         raise ConfigError(f"{AUTH_VARIABLE} must be user:password")
@@ -55,7 +61,9 @@ def web(
     # A site can point its own name at this computer, but it cannot use the name of another one or an address.
     names = {*LOOPBACK, *(one.lower() for one in (host, *(name or ())))} | ({"*"} if host not in LOOPBACK else set())
     allow = Password(auth) if auth else allow_all
-    application = app(where.url, queue=queue, write=write, payload=payload, allow=allow, hosts=names)
+    application = app(
+        where.url, queue=queue, write=write, payload=payload, allow=allow, hosts=names, all_queues=all_queues
+    )
     log_to_stderr("info")
     logging.getLogger("uvicorn").setLevel(logging.WARNING)
     config = uvicorn.Config(application, host, port, log_config=None, access_log=False, server_header=False)
@@ -63,6 +71,18 @@ def web(
         shown = f"[{host}]" if ":" in host else host
         print_text(f"The page is at http://{shown}:{port}/ until you press Ctrl-C.")
         uvicorn.Server(config).run([listener])
+
+
+def _first_queue(where: DatabaseUrl) -> str | None:
+    """Return the queue that the page starts with if the database has no default queue."""
+    if not old_forms.ENABLED:
+        with suppress(RqfastError):
+            schema = asyncio.run(read_schema(where))
+            if "" not in schema.queues:
+                # Opening upgrades this queue. That is only meant if there is no other one.
+                current = (name for name in schema.queues if not needs_upgrade(schema.version(name)))
+                return next(iter(schema.queues) if len(schema.queues) == 1 else current, None)
+    return None
 
 
 def _listen(host: str, port: int) -> socket.socket:

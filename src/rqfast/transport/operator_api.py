@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import orjson
 
@@ -24,10 +24,17 @@ PRIORITIES = range(5)
 
 @dataclass(frozen=True, slots=True)
 class Unserved:
-    """The number of ready groups that no live subscription matches, and the names of the first ones."""
+    """The number of ready groups that no live subscription matches, and the names of the largest ones."""
 
     count: int = 0
     examples: Sequence[str] = ()
+
+
+class Settings(NamedTuple):
+    """What applies to the whole queue."""
+
+    is_paused: bool
+    has_history: bool
 
 
 class OperatorApi:
@@ -87,7 +94,19 @@ class OperatorApi:
         """Return a value that changes whenever a dead letter comes or goes."""
         return tuple(self._rows("stats_dead")[0])
 
-    def unserved(self) -> Unserved:
+    def settings(self) -> Settings:
+        """Return the settings without the cost of `stats`."""
+        return Settings(*map(bool, self._rows("queue_settings")[0]))
+
+    def paused_among(self, groups: Sequence[str]) -> set[str]:
+        """Return those of these groups that stay paused when the queue is resumed."""
+        return {name for (name,) in self._rows("paused_among", _json(groups))}
+
+    def held_up(self, also: Sequence[str], limit: int) -> list[str]:
+        """Return the largest of the groups that are paused, fail, sleep or are in `also`."""
+        return [name for (name,) in self._rows("groups_held_up", self._admin._now(), _json(also), limit)]
+
+    def unserved(self, *, among: Sequence[str] | None = None, limit: int = MAX_EXAMPLES) -> Unserved:
         """Find ready groups that no live worker would claim. There are none unless all workers report their groups."""
         now = self._admin._now()
         reports = {filters for (filters,) in self._rows("selections_live", now)}
@@ -101,8 +120,21 @@ class OperatorApi:
                 prefixes.add((prefix or "", prefix_upper_bound(prefix or ""), least))
             else:
                 return Unserved()
-        rows = self._rows("groups_unserved", now, _json(names), _json(prefixes), MAX_EXAMPLES)
+        # No name contains a NUL, so none lies between a name and the end of its range.
+        ranges = _gaps(prefixes) if among is None else ((name, name + "\x01") for name in among)
+        rows = self._rows("groups_unserved_in", now, _json(names), _json(prefixes), limit, _json(ranges))
         return Unserved(rows[0][1], [row[0] for row in rows]) if rows else Unserved()
+
+
+def _gaps(prefixes: Iterable[tuple[str, str, int]]) -> Iterator[tuple[str, str]]:
+    """Yield the ranges of names outside the prefixes that are served at every priority."""
+    start = ""
+    for first, end, least in sorted(prefixes):
+        if not least:
+            if start < first:
+                yield start, first
+            start = max(start, end)
+    yield start, prefix_upper_bound("")
 
 
 def _json(values: Iterable[Any]) -> str:

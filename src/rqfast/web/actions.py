@@ -38,8 +38,13 @@ class Action:
     apply: Callable[[Transport[Any], list[Any]], int]
     is_final: bool = False
 
-    def run(self, transport: Transport[Any], wanted: Filter, confirmed: int, user: str) -> str | Targets:
-        """Apply the action and describe the result. If more match than the user has confirmed, only return them."""
+    def run(
+        self, transport: Transport[Any], wanted: Filter, confirmed: int, user: str, *, place: str = ""
+    ) -> str | Targets:
+        """Apply the action and describe the result. If more match than the user has confirmed, only return them.
+
+        `place` ends the log line. It names the queue if the page has several.
+        """
         found = self.find(transport, wanted)
         if found.count > confirmed:
             return found
@@ -47,10 +52,11 @@ class Action:
         try:
             done = self.apply(transport, found.items) if found.count else 0
         except Exception as error:
-            log.warning("user %s: %s stopped early (%s): %s", name, self.verb, wanted, describe_for_log(error))
+            cause = describe_for_log(error)
+            log.warning("user %s: %s stopped early (%s)%s: %s", name, self.verb, wanted, place, cause)
             raise
         text = self.done.format("the queue" if wanted.queue else count(done, self.noun))
-        log.info("user %s: %s (%s)", name, text, wanted)
+        log.info("user %s: %s (%s)%s", name, text, wanted, place)
         return text if done else "No row was selected" if wanted.selected == [] else "Nothing was changed"
 
 

@@ -4,29 +4,29 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import lru_cache, partial
+from heapq import nlargest
 from itertools import islice
-from threading import Lock
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from ..database_url import parse_database_url
 from ..error_kinds import ErrorKind, group_by_error
-from ..errors import InvalidMessage, RqfastError
-from ..messages import DeadLetter, FoundMessage, GroupInfo, Limit, ScheduleInfo, Stats, StoredMessage, WorkerInfo
+from ..errors import InvalidMessage
+from ..messages import DeadLetter, FoundMessage, Limit, ScheduleInfo, Stats, StoredMessage, WorkerInfo
 from ..observe.metrics import count_by_state
-from ..transport.connect import connect
-from ..transport.operator_api import OperatorApi, Unserved
+from ..transport.operator_api import MAX_EXAMPLES, OperatorApi, Unserved
 from ..transport.sync import Transport
-from ..verify.cluster import CALL_TIMEOUT, read_cluster
-from ..verify.report import NodeState
-from .shared_reads import Reading, SharedReads
+from .causes import GroupList, explain, find_blockers
+from .connection import Connection
+from .shared_reads import Reading
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-NO_LEADER = "The cluster has no leader. It continues when a majority of its nodes can talk to each other."
 GROUPS_ON_PAGE, MESSAGES_ON_PAGE, LETTERS_ON_PAGE, HANDLED_ON_PAGE = 100, 50, 50, 20
+# How many rows the overview shows, and how many results the search.
+MAX_BLOCKERS, MAX_LIMITS = 5, 20
+MAX_FOUND_MESSAGES, MAX_FOUND_GROUPS = 100, 10
 # Ids have fewer digits.
 MAX_DIGITS = 19
 # Charts show at most this many points. Beyond that, every second one is removed.
@@ -45,64 +45,76 @@ class Point:
 
 @dataclass(frozen=True, slots=True)
 class Overview:
-    """The state of the queue and its cluster.
+    """The state of the queue.
 
     Attributes:
-        stats: The last known numbers, or None.
-        stats_at: When they were read, on the monotonic clock.
-        error: Why there are no newer numbers, or "".
-        nodes: What each node answered. Empty for a SQLite file.
-        nodes_error: Why that is unknown, or "".
-        points: The numbers since this process started.
-        limits: The limits for all workers together. Those with the most waiting groups come first.
+        points: The numbers since the page opened the queue.
+        limits: The limits with the most waiting groups.
+        limit_count: The number of all limits.
         tiles: The number of messages in each state. They add up to all messages.
         unserved: The ready groups that no live subscription matches.
+        blockers: The groups that block the most messages.
     """
 
-    stats: Stats | None = None
-    stats_at: float = 0.0
-    error: str = ""
-    nodes: Sequence[NodeState] = ()
-    nodes_error: str = ""
-    points: tuple[Point, ...] = ()
-    limits: Sequence[Limit] = ()
-    tiles: dict[str, int] = field(default_factory=dict)
-    unserved: Unserved = field(default_factory=Unserved)
-    workers: Sequence[WorkerInfo] = ()
+    stats: Stats
+    points: tuple[Point, ...]
+    limits: Sequence[Limit]
+    limit_count: int
+    tiles: dict[str, int]
+    unserved: Unserved
+    workers: Sequence[WorkerInfo]
+    blockers: GroupList
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A group with its first messages, and the last ones that were handled, if the history is on.
+    """A group with its first messages, its newest dead letters, and its last handled messages if the history is on.
 
-    `info` is None if the group has no messages and is not paused.
+    `listed` is empty if the group has no messages and is not paused.
     """
 
-    info: GroupInfo | None
+    listed: GroupList
     messages: list[StoredMessage[Any]]
     dead: list[DeadLetter[Any]]
+    has_more_dead: bool
     handled: list[FoundMessage[Any]]
+    has_more_handled: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """The results of a search.
+
+    Attributes:
+        messages: The messages with this id or key.
+        has_more: Whether that list was cut.
+        has_history: Whether handled messages would be among them.
+        groups: The groups whose names begin with the text.
+        is_past_group: Whether the text names a group that has only dead letters or handled messages.
+    """
+
+    messages: list[FoundMessage[Any]]
+    has_more: bool
+    has_history: bool
+    groups: GroupList
+    is_past_group: bool
 
 
 def _shared(read: Callable[Concatenate[QueueData, P], T]) -> Callable[Concatenate[QueueData, P], Reading[T]]:
     """Let all viewers share the results of a method of `QueueData`."""
 
     def call(data: QueueData, /, *args: P.args, **kwargs: P.kwargs) -> Reading[T]:
-        return data.reads.get((read.__name__, *args), lambda: read(data, *args, **kwargs))
+        return data.connection.read((read.__name__, *args), lambda: read(data, *args, **kwargs))
 
     return call
 
 
 class QueueData:
-    """Reads a queue. It connects when it is first needed, so that the page also works without a leader."""
+    """Reads a queue."""
 
-    def __init__(self, url: str | None, queue: str | None) -> None:
-        self.where = parse_database_url(url)
-        self.queue = queue or None
-        self.reads = SharedReads()
-        self._transport: Transport[Any] | None = None
-        self._opening = Lock()
-        self._overview = Overview()
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self._points: tuple[Point, ...] = ()
         self._error_kinds = lru_cache(maxsize=2)(self._count_errors)
         # The search for a rare error reads all dead letters, so it is only repeated after a change.
         self._page_of_ids = lru_cache(maxsize=20)(self._find_ids)
@@ -110,50 +122,29 @@ class QueueData:
     @property
     def transport(self) -> Transport[Any]:
         """The open queue."""
-        with self._opening:
-            if self._transport is None:
-                options = self.where.short_waits(2, timeout=CALL_TIMEOUT)
-                self._transport = connect(self.where.url, queue=self.queue, create=False, **options)
-            return self._transport
+        return self.connection.transport
 
     @property
     def _api(self) -> OperatorApi:
         return OperatorApi(self.transport)
 
-    def close(self) -> None:
-        self.reads.close()
-        with self._opening:
-            if self._transport is not None:
-                self._transport.close()
-                self._transport = None
-
     @_shared
     def overview(self) -> Overview:
-        """Return the state of the queue and its cluster."""
-        before = self._overview
-        cluster = read_cluster(self.where, self.queue, before.nodes)
-        found = replace(before, nodes=cluster.nodes or before.nodes, nodes_error=cluster.error, error=NO_LEADER)
-        if cluster.last_seq is not None:
-            try:
-                stats, now = self.transport.stats(), time.monotonic()
-                point = Point(now, cluster.last_seq, stats.messages, stats.dead)
-                limits = sorted(self.transport.limits(), key=lambda limit: -limit.waiting)
-                points = _add(before.points, point)
-                found = replace(
-                    found,
-                    stats=stats,
-                    stats_at=now,
-                    error="",
-                    points=points,
-                    limits=limits,
-                    tiles=self._tiles(stats),
-                    unserved=self._api.unserved(),
-                    workers=self.transport.workers(),
-                )
-            except RqfastError as error:
-                found = replace(found, error=str(error))
-        self._overview = found
-        return found
+        """Return the state of the queue."""
+        last_seq, now, stats = self._api.last_seq(), time.monotonic(), self.transport.stats()
+        self._points = _add(self._points, Point(now, last_seq, stats.messages, stats.dead))
+        tiles, limits, workers = self._tiles(stats), self.transport.limits(), self.transport.workers()
+        unserved = self._api.unserved(limit=MAX_BLOCKERS + 1)
+        return Overview(
+            stats=stats,
+            points=self._points,
+            limits=nlargest(MAX_LIMITS, limits, key=lambda limit: limit.waiting),
+            limit_count=len(limits),
+            tiles=tiles,
+            unserved=replace(unserved, examples=unserved.examples[:MAX_EXAMPLES]),
+            workers=workers,
+            blockers=find_blockers(self.transport, workers, unserved.examples, MAX_BLOCKERS),
+        )
 
     def _tiles(self, stats: Stats) -> dict[str, int]:
         tiles = count_by_state(stats)
@@ -166,36 +157,42 @@ class QueueData:
         return tiles | {"sleeping": stats.sleeping, "paused": paused}
 
     @_shared
-    def groups(
-        self, state: str | None, prefix: str | None, order: str, after: str | None
-    ) -> tuple[list[GroupInfo], bool]:
-        """Return a page of groups, and whether there are more."""
+    def groups(self, state: str | None, prefix: str | None, order: str, after: str | None) -> tuple[GroupList, bool]:
+        """Return a page of groups, and whether it is the first one instead of the one after `after`."""
         state = state_filter(state)
         page = partial(self.transport.groups, state=state, prefix=prefix, order=order, limit=GROUPS_ON_PAGE + 1)
         try:
-            found = page(after=after)
+            found, starts_again = page(after=after), False
         except InvalidMessage:  # The last group of the previous page does not exist any more.
-            found = page()
-        return found[:GROUPS_ON_PAGE], len(found) > GROUPS_ON_PAGE
+            found, starts_again = page(), True
+        return explain(self.transport, found, GROUPS_ON_PAGE), starts_again
 
     @_shared
     def group(self, name: str) -> Group:
         """Return a group with its first messages and dead letters."""
-        return Group(
-            self._api.group(name),
-            self.transport.peek(name, MESSAGES_ON_PAGE),
-            self.transport.dead_letters(name, limit=LETTERS_ON_PAGE, newest_first=True),
-            self.transport.history(name, limit=HANDLED_ON_PAGE),
-        )
+        info = self._api.group(name)
+        messages = self.transport.peek(name, MESSAGES_ON_PAGE)
+        dead = self.transport.dead_letters(name, limit=LETTERS_ON_PAGE + 1, newest_first=True)
+        handled = self.transport.history(name, limit=HANDLED_ON_PAGE + 1)
+        listed = explain(self.transport, [info] if info else [], 1)
+        return Group(listed, messages, *_cut(dead, LETTERS_ON_PAGE), *_cut(handled, HANDLED_ON_PAGE))
 
     @_shared
-    def find(self, text: str) -> tuple[list[FoundMessage[Any]], bool]:
-        """Return the messages with this id or key, and whether handled messages would be among them."""
-        found = {message.seq: message for message in self.transport.find(text)}
+    def find(self, text: str) -> Found:
+        """Return the messages with this id or key, and the groups that begin with this text."""
+        transport = self.transport
+        with_key, has_more = _cut(transport.find(text, MAX_FOUND_MESSAGES + 1), MAX_FOUND_MESSAGES)
+        found = {message.seq: message for message in with_key}
         if text.isdecimal() and len(text) < MAX_DIGITS:
-            found |= {message.seq: message for message in self.transport.find(seq=int(text))}
+            found |= {message.seq: message for message in transport.find(seq=int(text))}
         waiting_first = sorted(found.values(), key=lambda message: message.done_at is not None)
-        return waiting_first, bool(found) or self.transport.stats().history_seconds is not None
+        # In this order, the group with exactly this name comes first.
+        groups = transport.groups(prefix=text, order="name", limit=MAX_FOUND_GROUPS + 1)
+        is_past_group = not (groups and groups[0].group_id == text) and bool(
+            transport.dead_letters(text, limit=1) or transport.history(text, limit=1)
+        )
+        listed = explain(transport, groups, MAX_FOUND_GROUPS)
+        return Found(waiting_first, has_more, self._api.settings().has_history, listed, is_past_group)
 
     @_shared
     def schedules(self) -> list[ScheduleInfo]:
@@ -239,6 +236,11 @@ class QueueData:
 def state_filter(state: str | None) -> str | None:
     """Return the argument of `groups` for a state of the page, where a sleeping group does not count as retrying."""
     return "failing" if state == "retrying" else state
+
+
+def _cut(rows: list[T], most: int) -> tuple[list[T], bool]:
+    """Return the first rows, and whether there are more."""
+    return rows[:most], len(rows) > most
 
 
 def _add(points: tuple[Point, ...], point: Point) -> tuple[Point, ...]:

@@ -1,4 +1,4 @@
-// Updates the page while someone looks at it, selects rows, and adds one key.
+// Updates the page while someone looks at it, selects rows, closes the list of queues, and adds one key.
 "use strict";
 
 const EVERY = 2000;
@@ -29,6 +29,10 @@ document.addEventListener("keydown", (event) => {
   find.focus();
   find.select();
 });
+
+const closeQueues = () => document.getElementById("queues")?.removeAttribute("open");
+document.addEventListener("click", (event) => event.target.closest("#queues") || closeQueues());
+document.addEventListener("keydown", (event) => event.key === "Escape" && closeQueues());
 
 const showOffline = (isOffline) => {
   document.getElementById("offline").hidden = !isOffline;

@@ -1,0 +1,44 @@
+-- Why groups wait, and which of them block the most messages.
+
+-- fragment: depth_of
+(SELECT count(*) FROM {messages} k INDEXED BY {m_head} WHERE k.group_id={x})
+
+-- name: groups_unserved_in
+-- parameters: now, names, prefixes, count, ranges
+-- short: chosen=c least=p part=r
+-- The largest ready groups that no subscription matches, each with the number of all. It reads only the groups in
+-- :ranges, a list of bounds. In :names, the digit of a priority comes before each name.
+WITH chosen(low,high,least) AS MATERIALIZED (
+    SELECT value->>{selection.first},value->>{selection.end},value->>{selection.min_priority} FROM json_each(:prefixes)
+)
+SELECT g.group_id,count(*) OVER () FROM json_each(:ranges) part CROSS JOIN {groups} g INDEXED BY {g_key}
+WHERE g.group_id>=part.value->>{bounds.first} AND g.group_id<part.value->>{bounds.end}
+    AND max(g.priority,0)||g.group_id NOT IN (SELECT value FROM json_each(:names))
+    AND NOT EXISTS(SELECT 1 FROM chosen WHERE g.group_id>=low AND g.group_id<high AND max(g.priority,0)>=least)
+    AND {unheld} AND (SELECT k.due {head})<={look_at}
+ORDER BY {depth_of(g.group_id)} DESC,g.group_id LIMIT :count
+
+-- name: groups_held_up
+-- parameters: now, names, count
+-- The largest of the groups that are paused, fail, sleep or are in :names. It reads no ready or delayed group.
+SELECT id FROM (
+    SELECT group_id AS id FROM {groups} INDEXED BY {g_due} WHERE ready_at={PAUSED} AND ready_at<>0
+    UNION
+    SELECT m.group_id FROM {messages} m INDEXED BY {m_lock}
+    WHERE m.locked_by IS NOT NULL AND m.lock_expiry>={look_at}
+        AND (m.locked_by={PARKED} OR m.attempts>1)  -- A group that fails stays in the list during its next attempt.
+        AND (NOT {sleeps(m)} OR {depth_of(m.group_id)}>1)  -- A sleep only blocks the messages behind it.
+    UNION
+    SELECT value FROM json_each(:names)
+)
+WHERE EXISTS(SELECT 1 FROM {messages} k INDEXED BY {m_head} WHERE k.group_id=id)
+ORDER BY {depth_of(id)} DESC,id LIMIT :count
+
+-- name: paused_among
+-- parameters: names
+-- Those of these groups that are paused themselves, whether or not the queue is.
+SELECT group_id FROM {groups} INDEXED BY {g_key} WHERE group_id IN (SELECT value FROM json_each(:names)) AND paused
+
+-- name: queue_settings
+-- Whether the queue is paused, and whether it keeps a history.
+SELECT paused,keep IS NOT NULL FROM {state}
