@@ -349,15 +349,16 @@ def test_each_tab_stays_in_its_queue(show, queue, url):
         expect(page.get_by_role("link", name="(default)")).to_be_hidden()
 
 
-def test_the_command_starts_with_a_queue_that_exists_and_can_hide_the_others(show, tmp_path):
+def test_the_command_starts_with_a_queue_that_exists_or_with_the_named_one(show, tmp_path):
     url = str(tmp_path / "named.db")
     for name in ("mails", "orders"):
         rqfast.connect(url, queue=name).close()
     expect(show(url=url).locator("#queues summary")).to_have_text("queue mails")
     page = show("--queue", "orders", url=url)
-    expect(page.get_by_role("link", name="queue orders")).to_be_visible()
-    assert "mails" not in page.content()
-    assert page.goto("/queues/mails/").status == 404
+    expect(page.locator("#queues summary")).to_have_text("queue orders")
+    page.locator("#queues summary").click()
+    page.get_by_role("link", name="mails").click()
+    expect(page.locator("#queues summary")).to_have_text("queue mails")
 
 
 @pytest.mark.cluster("three nodes")

@@ -39,7 +39,7 @@ def web(
     write: Annotated[bool, typer.Option("--write", help="Allow actions, such as pause and redrive.")] = False,
     payload: Annotated[bool, typer.Option("--payload", help="Show payloads and headers.")] = False,
 ) -> None:
-    """Serve a web page that shows the queues of a database, or only the one that --queue names.
+    """Serve a web page that shows the queues of a database. It starts with the one that --queue names.
 
     Others can reach the page only with --host. Then it needs a password: RQFAST_WEB_AUTH=user:password.
     """
@@ -51,8 +51,7 @@ def web(
     except ModuleNotFoundError as error:
         raise ConfigError("the web page needs more packages: pip install '.[web]' in rqfast's clone") from error
     where = resolve_database(database or url)
-    all_queues = queue is None
-    queue = _first_queue(where) if all_queues else queue
+    queue = _first_queue(where) if queue is None else queue
     auth = os.environ.get(AUTH_VARIABLE, "")
     if auth and not all(auth.partition(":")):
         raise ConfigError(f"{AUTH_VARIABLE} must be user:password")
@@ -61,9 +60,7 @@ def web(
     # A site can point its own name at this computer, but it cannot use the name of another one or an address.
     names = {*LOOPBACK, *(one.lower() for one in (host, *(name or ())))} | ({"*"} if host not in LOOPBACK else set())
     allow = Password(auth) if auth else allow_all
-    application = app(
-        where.url, queue=queue, write=write, payload=payload, allow=allow, hosts=names, all_queues=all_queues
-    )
+    application = app(where.url, queue=queue, write=write, payload=payload, allow=allow, hosts=names, all_queues=True)
     log_to_stderr("info")
     logging.getLogger("uvicorn").setLevel(logging.WARNING)
     config = uvicorn.Config(application, host, port, log_config=None, access_log=False, server_header=False)

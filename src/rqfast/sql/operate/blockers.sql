@@ -1,5 +1,8 @@
 -- Why groups wait, and which of them block the most messages.
 
+-- row: selection
+first, end, min_priority
+
 -- fragment: depth_of
 (SELECT count(*) FROM {messages} k INDEXED BY {m_head} WHERE k.group_id={x})
 
@@ -15,7 +18,7 @@ SELECT g.group_id,count(*) OVER () FROM json_each(:ranges) part CROSS JOIN {grou
 WHERE g.group_id>=part.value->>{bounds.first} AND g.group_id<part.value->>{bounds.end}
     AND max(g.priority,0)||g.group_id NOT IN (SELECT value FROM json_each(:names))
     AND NOT EXISTS(SELECT 1 FROM chosen WHERE g.group_id>=low AND g.group_id<high AND max(g.priority,0)>=least)
-    AND {unheld} AND (SELECT k.due {head})<={look_at}
+    AND {is_ready}
 ORDER BY {depth_of(g.group_id)} DESC,g.group_id LIMIT :count
 
 -- name: groups_held_up
