@@ -3,28 +3,41 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
+import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import gettempdir
 
 from ..database_url import DatabaseUrl, sqlite_path
-from ..errors import ConfigError
+from ..errors import ConfigError, RqfastError
+from .backup_folder import temporary_folder
+from .backup_formats import copy_backup
 from .rqlite import backup as clusters
 from .schema_admin import with_admin_connection
 from .sqlite import backup as files
 from .sqlite.backup import Progress
+from .sqlite.backup_check import Unchecked
 
 
 @dataclass(frozen=True)
 class Backup:
-    """A checked copy of a database. `size` is in bytes."""
+    """A checked copy of a database.
+
+    Attributes:
+        size: in bytes.
+        unchecked: the user's objects that need more than Python's SQLite has.
+        left_out: the views that were removed, so that Python can open the restored file.
+    """
 
     path: Path
     tables: list[str]
     size: int
+    unchecked: list[Unchecked]
+    left_out: list[str] = field(default_factory=list)
 
 
 def write_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Backup:
@@ -37,14 +50,20 @@ def write_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Backup:
         # SQLite would apply an old log to the new file.
         if os.path.exists(f"{file}{ending}"):
             raise ConfigError(f"{file} is in use or was not closed, as {file.name}{ending} exists; choose another name")
-    with TemporaryDirectory(prefix=".rqfast-backup-", dir=file.parent) as folder:
-        copy = Path(folder, "partial")
+    with (
+        _needing_space(file.parent, "Free some space there"),
+        temporary_folder(file.parent, ".rqfast-backup-") as folder,
+    ):
+        copy = folder / "partial"
         copy.touch(0o600)
         if where.is_rqlite:
             asyncio.run(with_admin_connection(where, lambda database: clusters.download(database, copy, progress)))
         else:
             files.snapshot(_path(where), copy, progress)
-        backup = Backup(file, files.check(copy, "the database", progress), copy.stat().st_size)
+        name = "the download" if where.is_rqlite else "the database"
+        tables, unchecked = files.check(copy, name, progress)
+        _require_readable(where, name, unchecked)
+        backup = Backup(file, tables, copy.stat().st_size, unchecked)
         if files.is_other_queue_file(file, copy):
             raise ConfigError(
                 f"{file} is another database, so it was not replaced; FILE names the new backup, and --url the "
@@ -63,10 +82,15 @@ def write_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Backup:
 def read_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Iterator[Backup]:
     """Yield a checked, temporary copy of a backup or a queue file, for `restore_backup`, which changes it."""
     _require_other_file(where, file)
-    with TemporaryDirectory(prefix="rqfast-restore-") as folder:
-        copy = Path(folder, "copy")
-        files.snapshot(file, copy, progress)
-        yield Backup(copy, files.check(copy, str(file), progress), copy.stat().st_size)
+    parent = Path(gettempdir())
+    with temporary_folder(parent, "rqfast-restore-") as folder:
+        copy = folder / "copy"
+        with _needing_space(parent, "Free some space there, or set TMPDIR to another folder"):
+            copy_backup(file, copy, progress)
+            tables, unchecked = files.check(copy, str(file), progress)
+        _require_readable(where, str(file), unchecked)
+        left_out = [] if where.is_rqlite else files.remove_unreadable_views(copy, unchecked)
+        yield Backup(copy, tables, copy.stat().st_size, unchecked, left_out)
 
 
 def count_tables(where: DatabaseUrl) -> int | None:
@@ -85,6 +109,29 @@ def restore_backup(where: DatabaseUrl, backup: Backup, progress: Progress) -> Pa
         return files.replace(_path(where), backup.path, progress)
     asyncio.run(with_admin_connection(where, lambda database: clusters.load(database, backup.path, progress)))
     return None
+
+
+def _require_readable(where: DatabaseUrl, name: str, unchecked: list[Unchecked]) -> None:
+    unreadable = [one for one in unchecked if one.sql]
+    if where.is_rqlite and unreadable:
+        asyncio.run(with_admin_connection(where, lambda database: clusters.parse(database, name, unreadable)))
+
+
+@contextmanager
+def _needing_space(folder: Path, advice: str) -> Iterator[None]:
+    try:
+        yield
+    except (OSError, RqfastError) as error:
+        cause = error.__cause__ or error
+        is_full = getattr(cause, "errno", 0) in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+        if not is_full and getattr(cause, "sqlite_errorcode", 0) not in (
+            sqlite3.SQLITE_FULL,
+            sqlite3.SQLITE_IOERR_WRITE,
+        ):
+            raise
+        raise RqfastError(
+            f"cannot write a copy of the database to {folder} ({cause}); nothing was changed. {advice}"
+        ) from error
 
 
 def _path(where: DatabaseUrl) -> Path:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -11,7 +12,7 @@ from typing import Annotated, TypeAlias
 
 import typer
 
-from ..backends.backup import write_backup
+from ..backends.backup import Backup, write_backup
 from .console import print_result, redact_url
 from .database import resolve_database
 from .exit_codes import InvalidUsage
@@ -30,7 +31,15 @@ def backup(file: File, url: Url = None, json: Json = False) -> None:
     with clean_up_on_sigterm(), Stages() as stages:
         done = write_backup(where, path, stages.report)
     values = {"database": redact_url(where.url), "file": file, "tables": len(done.tables), "bytes": done.size}
-    print_result(json, values, f"Saved a checked backup of {redact_url(where.url)} as {file}.")
+    text = f"Saved a {'partly ' if done.unchecked else ''}checked backup of {redact_url(where.url)} as {file}."
+    print_result(json, values | {"unchecked": [one.name for one in done.unchecked]}, text + describe_unchecked(done))
+
+
+def describe_unchecked(done: Backup) -> str:
+    """Return a sentence about the objects that could not be checked, or ""."""
+    if not done.unchecked:
+        return ""
+    return f" Python's SQLite {sqlite3.sqlite_version} could not check {', '.join(map(str, done.unchecked))}."
 
 
 def backup_path(file: str) -> Path:

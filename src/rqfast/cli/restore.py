@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 from ..backends.backup import count_tables, read_backup, restore_backup
 from ..text import count
-from .backup import File, Stages, backup_path, clean_up_on_sigterm
+from .backup import File, Stages, backup_path, clean_up_on_sigterm, describe_unchecked
 from .console import print_error, print_result, redact_url
 from .database import resolve_database
 from .options import Json, Url, Yes
@@ -17,6 +17,7 @@ def restore(file: File, url: Url = None, yes: Yes = False, json: Json = False) -
     """Replace the whole database with a backup. Asks for confirmation if the database has any tables.
 
     All queues and your own tables are replaced. The backup of a file can go into a cluster, and the other way round.
+    FILE can also be a gzipped backup that rqlite made.
     """
     path, where = backup_path(file), resolve_database(url)
     name = redact_url(where.url)
@@ -33,8 +34,13 @@ def restore(file: File, url: Url = None, yes: Yes = False, json: Json = False) -
         except KeyboardInterrupt:
             print_error("interrupted; the database has either its old content or the whole backup")
             raise
-    text = f"Restored {name} from {file}."
+    text = f"Restored {name} from {file}.{describe_unchecked(backup)}"
+    if backup.left_out:
+        text += (
+            f" It cannot open a file with such views, so these are only in the backup: {', '.join(backup.left_out)}."
+        )
     if kept:
         text += f" The damaged file is now {kept}. Restart all programs that had it open."
     values = {"database": name, "file": file, "tables": len(backup.tables), "bytes": backup.size}
-    print_result(json, values | {"damaged": str(kept) if kept else None}, text)
+    notes = {"unchecked": [one.name for one in backup.unchecked], "left_out": backup.left_out}
+    print_result(json, values | {"damaged": str(kept) if kept else None} | notes, text)

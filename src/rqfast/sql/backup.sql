@@ -28,3 +28,53 @@ SELECT 1 FROM rqfast_restore WHERE receipt=:receipt
 
 -- name: receipt_drop
 DROP TABLE IF EXISTS rqfast_restore
+
+-- name: objects
+-- parameters: name
+-- An object, and its indexes and triggers if it is a table or view.
+SELECT rowid,type,name,rootpage,sql FROM sqlite_master WHERE :name IN (name,tbl_name COLLATE NOCASE)
+
+-- name: object_names
+-- SQLite names an object that it cannot read only in the text of its error.
+SELECT name FROM sqlite_master ORDER BY length(name) DESC
+
+-- name: object_remove
+-- parameters: rowid
+-- DROP would need to understand the object.
+DELETE FROM sqlite_master WHERE rowid=:rowid
+
+-- name: placeholder_table
+-- parameters: page
+-- A placeholder replaces an object whose SQL cannot be run, so that the check still visits its pages. It exists only in
+-- a transaction that is rolled back.
+INSERT INTO sqlite_master(type,name,tbl_name,rootpage,sql)
+VALUES('table','rqfast_unchecked_'||:page,'rqfast_unchecked_'||:page,:page,
+    'CREATE TABLE rqfast_unchecked_'||:page||'(a)')
+
+-- name: placeholder_owner
+-- This empty table owns the placeholders of indexes.
+CREATE TABLE rqfast_unchecked(a)
+
+-- name: placeholder_index
+-- parameters: page
+-- SQLite checks the pages of an index on an empty table, but compares none of its entries.
+INSERT INTO sqlite_master(type,name,tbl_name,rootpage,sql)
+VALUES('index','rqfast_unchecked_'||:page,'rqfast_unchecked',:page,
+    'CREATE INDEX rqfast_unchecked_'||:page||' ON rqfast_unchecked(a)')
+
+-- name: check_all
+-- parameters: problems
+-- It stops after this number of problems.
+SELECT * FROM pragma_integrity_check(:problems)
+
+-- name: check_table
+-- parameters: table
+-- It finds the table that stops the check of the whole database.
+SELECT * FROM pragma_integrity_check(:table) LIMIT 1
+
+-- name: is_computed
+-- parameters: table
+-- Whether the check of a table depends on the results of functions, which can differ between versions of SQLite.
+SELECT EXISTS(SELECT 1 FROM sqlite_master WHERE name=:table AND type='table' AND rootpage=0)
+    OR EXISTS(SELECT 1 FROM pragma_table_xinfo(:table) WHERE hidden)
+    OR EXISTS(SELECT 1 FROM pragma_index_list(:table) i, pragma_index_xinfo(i.name) c WHERE i.partial OR c.cid=-2)

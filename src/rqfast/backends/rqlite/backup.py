@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import re
 import uuid
 from collections.abc import AsyncIterator
 from contextlib import suppress
@@ -10,18 +12,20 @@ from pathlib import Path
 
 import aiohttp
 
-from ...errors import ConfigError, OutcomeUnknown, RqfastError, SchemaError, Unavailable
+from ...errors import ConfigError, OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
 from ...sql import Statements
 from ...text import describe_exception
 from ..schema_admin import AdminConnection
 from ..sqlite.backup import SQL, Progress, opened
+from ..sqlite.backup_check import Unchecked
 from .http import RqliteClient
 
 # How long a node may be silent, in seconds. It copies or replicates the whole database before it answers.
 MAX_SILENCE = 600
 TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=5, sock_read=MAX_SILENCE)
 # The default format leaves out the write-ahead log when rqlite cannot take a snapshot, as after a node has joined.
-BACKUP = f"/db/backup?fmt=delete&timeout={MAX_SILENCE}s"
+# For a follower that forwards the request, the timeout limits the whole transfer.
+BACKUP = "/db/backup?fmt=delete&timeout=24h"
 LOAD = f"/db/load?timeout={MAX_SILENCE}s"
 CHUNK = 1 << 20
 ATTEMPTS, RETRY_DELAY = 3, 0.5
@@ -29,7 +33,15 @@ ATTEMPTS, RETRY_DELAY = 3, 0.5
 RECEIPT_READS = 6
 
 # rqlite raises these before it writes to its log.
-_NOT_APPLIED = ("not leader", "leader not found", "store not ready")
+_NOT_APPLIED = (
+    "not leader",
+    "leader not found",
+    "store not ready",
+    "store not open",
+    "leadership transfer in progress",
+    "timed out enqueuing operation",
+)
+_SYNTAX_ERRORS = ("syntax error", "unrecognized token", "incomplete input", "unknown table option")
 _NETWORK_ERRORS = (aiohttp.ClientError, TimeoutError)
 
 
@@ -46,10 +58,42 @@ async def download(database: AdminConnection, copy: Path, progress: Progress) ->
                     async for chunk in reply.content.iter_chunked(CHUNK):
                         file.write(chunk)
                         progress("Downloading", file.tell(), reply.content_length)
-                return
+                if not await asyncio.to_thread(_ends_with_error, copy):
+                    return
+                problem = "it stopped in the middle; see the log of the leader"
         except _NETWORK_ERRORS as error:
             problem = describe_exception(error)
     raise Unavailable(f"{node} sent no backup ({problem}); nothing was changed, try again")
+
+
+def _ends_with_error(copy: Path) -> bool:
+    """Return whether rqlite failed after status 200. It then appends a line of text, and ends the reply normally.
+
+    The text cannot be shown, because nothing separates it from the messages before it.
+    """
+    with copy.open("rb") as file:
+        header, size = file.read(100), file.seek(0, os.SEEK_END)
+        # The header has the size of a page, where 1 means 65,536, and the number of pages.
+        page_size, pages = int.from_bytes(header[16:18]), int.from_bytes(header[28:32])
+        file.seek(max(0, size - 4))
+        return size != (65_536 if page_size == 1 else page_size) * pages and bool(
+            re.fullmatch(rb"[ -~]{3}\n", file.read())
+        )
+
+
+async def parse(database: AdminConnection, name: str, objects: list[Unchecked]) -> None:
+    """Let the cluster tell new SQL from damaged SQL. It would load any file, and then stop working."""
+    for one in objects:
+        # EXPLAIN runs nothing. TEMP avoids that SQLite stops early, because the name is in use.
+        text = re.sub("^CREATE (?=TABLE|TRIGGER)", "CREATE TEMP ", one.sql or "")
+        try:
+            await database.read([f"EXPLAIN {text}"])
+        except (SchemaError, StatementError) as error:
+            if any(known in str(error) for known in _SYNTAX_ERRORS):
+                raise SchemaError(
+                    f"neither Python nor the cluster can read {one}; nothing was changed. Either {name} is damaged, or "
+                    "it needs a newer rqlite"
+                ) from error
 
 
 async def load(database: AdminConnection, copy: Path, progress: Progress) -> None:
@@ -153,7 +197,8 @@ async def _problem(reply: aiohttp.ClientResponse, node: str, permission: str) ->
     """Return why a request failed, or "". Raise ConfigError if it will always fail."""
     if reply.status in (401, 403):
         raise ConfigError(f'{node} refused this user, who needs the permission "{permission}"; nothing was changed')
-    if reply.status in (404, 405, 413, 501):
+    # rqlite redirects only on request, so a redirect comes from a proxy.
+    if reply.status in (301, 302, 303, 307, 308, 404, 405, 413, 501):
         raise ConfigError(
             f"{node} refused /db/{permission} with status {reply.status}; nothing was changed. Use the address of an "
             "rqlite node itself"

@@ -12,18 +12,20 @@ from pathlib import Path
 from typing import TypeAlias
 
 from ...errors import RqfastError, SchemaError, Unavailable
-from ...sql import read_statements
+from .backup_check import SQL as SQL
+from .backup_check import UNREADABLE, Unchecked, find_damage, remove_object
 from .connection_class import CONNECTION
 from .write_lock import WriteLock
 
 # Takes the name of a stage, the bytes that are done, and their total if it is known.
 Progress: TypeAlias = Callable[[str, int, int | None], None]
 
-SQL: dict[str, str] = read_statements("backup.sql")[0]
 # The endings of the files that SQLite keeps next to a database.
 SIDE_FILES = ("-wal", "-shm", "-journal")
 # How a database begins, the position of its write version, and the value that this has in WAL mode.
 MAGIC, WRITE_VERSION, WAL = b"SQLite format 3\0", 18, b"\2"
+# The position of the four bytes with the version of the SQLite that last wrote to the file.
+WRITER = 96
 BUSY_TIMEOUT = 10.0
 PAGES_PER_STEP = 1024
 
@@ -42,13 +44,27 @@ def opened(path: Path, mode: str = "mode=rw", *, name: str | None = None) -> Ite
     try:
         db = sqlite3.connect(f"{uri}?{mode}", uri=True, timeout=BUSY_TIMEOUT, isolation_level=None, factory=CONNECTION)
         with closing(db):
+            _skip_unreadable_objects(db)
             yield db
+    except UnicodeDecodeError as error:
+        # SQLite quotes the damaged text in its error.
+        raise Damaged(f"{name} has a damaged schema; nothing was changed") from error
     except sqlite3.Error as error:
         code = getattr(error, "sqlite_errorcode", 0) & 0xFF
         if code == sqlite3.SQLITE_INTERRUPT:
             raise KeyboardInterrupt from None
         kinds = {sqlite3.SQLITE_CORRUPT: Damaged, sqlite3.SQLITE_NOTADB: Damaged, sqlite3.SQLITE_BUSY: Unavailable}
         raise kinds.get(code, RqfastError)(f"{name}: {error}; nothing was changed") from error
+
+
+def _skip_unreadable_objects(db: sqlite3.Connection) -> None:
+    """Let SQLite use a database although it cannot read some of its SQL. `check` decides whether that is damage."""
+    try:
+        db.execute(SQL["tables"]).fetchall()
+    except sqlite3.DatabaseError as error:
+        if not str(error).startswith(UNREADABLE):
+            raise
+        db.execute("PRAGMA writable_schema=ON")
 
 
 def tables(path: Path) -> list[str]:
@@ -86,36 +102,70 @@ def snapshot(source: Path, copy: Path, progress: Progress) -> None:
     is_idle = not any(os.path.exists(f"{source}{ending}") for ending in SIDE_FILES)
     # On read-only storage, SQLite cannot create the side files that it needs to read a database in WAL mode.
     mode = "immutable=1" if is_idle and not os.access(source.parent, os.W_OK) else "mode=rw"
-    with opened(copy, "mode=rwc") as target, opened(source, mode, name=f"cannot copy {source}") as db:
+    writer = _writer(source)
+    with (
+        opened(copy, "mode=rwc") as target,
+        opened(source, mode, name=f"cannot copy {source}") as db,
+    ):
         # Without a transaction, each write of another program would restart the copy.
         db.execute("BEGIN")
         db.execute(SQL["tables"]).fetchall()
         if is_idle:
             _require_whole_pages(db, source, str(source))
         _copy_pages(db, target, "Copying", progress)
+    _set_writer(copy, writer)
 
 
-def check(copy: Path, name: str, progress: Progress) -> list[str]:
-    """Check a copy that no other program uses, and make it a single file. Return its tables."""
+def check(copy: Path, name: str, progress: Progress) -> tuple[list[str], list[Unchecked]]:
+    """Check a copy that no other program uses, and make it a single file.
+
+    Return its tables, and the objects that could not be checked.
+    """
     progress("Checking", copy.stat().st_size, None)
+    writer = _writer(copy)
     with opened(copy, name=name) as db:
         _require_whole_pages(db, copy, name)
         db.execute("PRAGMA journal_mode=DELETE").fetchall()
-    with opened(copy, "mode=ro", name=name) as db:
+    _set_writer(copy, writer)
+    with opened(copy, name=name) as db:
         # Python notices Ctrl-C only when it runs some code.
         db.set_progress_handler(lambda: 0, 100_000)
-        try:
-            [result] = db.execute("PRAGMA integrity_check(1)").fetchone()
-        except sqlite3.OperationalError as error:
-            if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_ERROR:
-                raise
-            # An index of the user needs a function that only their program has.
-            [result] = db.execute("PRAGMA quick_check(1)").fetchone()
-    if result != "ok":
-        raise Damaged(f"{name} is damaged ({result}); nothing was changed")
+        major, minor, patch = sqlite3.sqlite_version_info
+        damage, unchecked = find_damage(db, copy, is_newer=writer > major * 1_000_000 + minor * 1000 + patch)
+    if damage:
+        raise Damaged(f"{name} is damaged ({damage}); nothing was changed")
     if found := tables(copy):
-        return found
+        return found, unchecked
     raise SchemaError(f"{name} has no tables; nothing was changed")
+
+
+def _writer(path: Path) -> int:
+    """Return the version of the SQLite that last wrote to a file, such as 3050004."""
+    with path.open("rb") as stream:
+        stream.seek(WRITER)
+        return int.from_bytes(stream.read(4))
+
+
+def _set_writer(copy: Path, writer: int) -> None:
+    """Keep the version of the original in its copy, because a later check needs it."""
+    if _writer(copy) not in (0, writer):
+        with copy.open("r+b") as stream:
+            stream.seek(WRITER)
+            stream.write(writer.to_bytes(4))
+
+
+def remove_unreadable_views(copy: Path, unchecked: list[Unchecked]) -> list[str]:
+    """Make a copy usable as a queue file, and return the views that had to go. Refuse to remove anything else."""
+    unreadable = [one for one in unchecked if one.sql]
+    if others := [str(one) for one in unreadable if one.kind != "view"]:
+        raise SchemaError(
+            f"Python's SQLite {sqlite3.sqlite_version} could not open the restored file, because it cannot read "
+            f"{', '.join(others)}; nothing was changed. Restore into a cluster, or use a Python with a newer SQLite"
+        )
+    with opened(copy) as db:
+        for view in unreadable:
+            remove_object(db, view.name)
+    return [view.name for view in unreadable]
 
 
 def replace(target: Path, copy: Path, progress: Progress) -> Path | None:
@@ -150,10 +200,18 @@ def _overwrite(target: Path, copy: Path, progress: Progress) -> None:
     with opened(copy) as source, opened(target, "mode=rwc") as db:
         db.execute("PRAGMA synchronous=FULL")
         db.execute(SQL["tables"]).fetchall()
-        if _page_size(db) != _page_size(source):
-            # A database in WAL mode cannot change its page size.
+        # A database in WAL mode cannot change its page size.
+        if _page_size(db) != _page_size(source) and db.execute("PRAGMA journal_mode").fetchall() == [("wal",)]:
             source.execute(f"PRAGMA page_size={_page_size(db)}")
-            source.execute("VACUUM")
+            try:
+                source.execute("VACUUM")
+            except sqlite3.OperationalError as error:
+                if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_ERROR:
+                    raise
+                raise SchemaError(
+                    f"the backup cannot be converted to the page size of {target} ({error}); nothing was changed. "
+                    "Restore into a new file"
+                ) from error
         with closing(WriteLock(str(target))) as lock:
             lock.acquire(BUSY_TIMEOUT)
             try:
