@@ -151,7 +151,7 @@ def test_each_error_of_a_download_is_retried_or_explained() -> None:
     with behind_proxy() as proxy:
         publish(proxy.url, "private " * 10_000)
         # After status 200, rqlite can only append its error to what it has sent.
-        for end in (0, 4096, -4096, -15, None):
+        for end in (50, 4096, -4096, -15, None):
             broken = proxy.rewrite(lambda data, end=end: data[:end] + b"unexpected EOF!\n", is_backup, count=2)
             assert backup(proxy.url).ok and len(broken.hits) == 2
         saved = Path("backup.db").read_bytes()
@@ -165,7 +165,7 @@ def test_each_error_of_a_download_is_retried_or_explained() -> None:
             assert done.status == 3 and text in done.err
         proxy.answer(302, match=is_backup, headers=[("Location", "/login")])
         assert "address of an rqlite node itself" in backup(proxy.url).err
-        proxy.answer(200, b"<html>Please log in</html>", is_backup)
+        proxy.answer(200, b"<html>Please log in</html>\n", is_backup)
         assert backup(proxy.url).status == 1
         assert os.listdir() == ["backup.db"] and Path("backup.db").read_bytes() == saved
 

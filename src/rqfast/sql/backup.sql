@@ -63,9 +63,8 @@ VALUES('index','rqfast_unchecked_'||:page,'rqfast_unchecked',:page,
     'CREATE INDEX rqfast_unchecked_'||:page||' ON rqfast_unchecked(a)')
 
 -- name: check_all
--- parameters: problems
--- It stops after this number of problems.
-SELECT * FROM pragma_integrity_check(:problems)
+-- Each placeholder of an index counts as a problem, so the check must not stop at the first.
+PRAGMA integrity_check(10000)
 
 -- name: check_table
 -- parameters: table

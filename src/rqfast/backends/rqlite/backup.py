@@ -16,7 +16,7 @@ from ...errors import ConfigError, OutcomeUnknown, RqfastError, SchemaError, Sta
 from ...sql import Statements
 from ...text import describe_exception
 from ..schema_admin import AdminConnection
-from ..sqlite.backup import SQL, Progress, opened
+from ..sqlite.backup import MAGIC, SQL, Progress, opened
 from ..sqlite.backup_check import Unchecked
 from .http import RqliteClient
 
@@ -73,12 +73,11 @@ def _ends_with_error(copy: Path) -> bool:
     """
     with copy.open("rb") as file:
         header, size = file.read(100), file.seek(0, os.SEEK_END)
-        # The header has the size of a page, where 1 means 65,536, and the number of pages.
-        page_size, pages = int.from_bytes(header[16:18]), int.from_bytes(header[28:32])
         file.seek(max(0, size - 4))
-        return size != (65_536 if page_size == 1 else page_size) * pages and bool(
-            re.fullmatch(rb"[ -~]{3}\n", file.read())
-        )
+        ends_with_line = re.fullmatch(rb"[ -~]{3}\n", file.read()) is not None
+    # The header has the size of a page, where 1 means 65,536, and the number of pages.
+    page_size, pages = int.from_bytes(header[16:18]), int.from_bytes(header[28:32])
+    return header.startswith(MAGIC) and ends_with_line and size != (65_536 if page_size == 1 else page_size) * pages
 
 
 async def parse(database: AdminConnection, name: str, objects: list[Unchecked]) -> None:

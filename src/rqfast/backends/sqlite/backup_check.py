@@ -49,8 +49,7 @@ def find_damage(db: sqlite3.Connection, path: Path, *, is_newer: bool) -> tuple[
     db.execute("BEGIN")
     try:
         unchecked: list[Unchecked] = []
-        placeholders = 0
-        while problem := _problem(db, placeholders):
+        while problem := _problem(db):
             db.execute("PRAGMA writable_schema=ON")
             if problem.startswith(UNREADABLE):
                 found = _unreadable(db, problem) if is_newer else []
@@ -63,7 +62,6 @@ def find_damage(db: sqlite3.Connection, path: Path, *, is_newer: bool) -> tuple[
             for one in found:
                 for page in remove_object(db, one.name):
                     db.execute(SQL["placeholder_table" if _has_rowids(db, path, page) else "placeholder_index"], [page])
-                    placeholders += 1
             unchecked += found
             db.execute("PRAGMA writable_schema=RESET")
         return problem, unchecked
@@ -71,15 +69,17 @@ def find_damage(db: sqlite3.Connection, path: Path, *, is_newer: bool) -> tuple[
         db.rollback()
 
 
-def _problem(db: sqlite3.Connection, placeholders: int) -> str:
+def _problem(db: sqlite3.Connection) -> str:
     """Check the whole database. Return the first problem, or why the check cannot run, or ""."""
     try:
-        results = db.execute(SQL["check_all"], [placeholders + 1]).fetchall()
+        results = db.execute(SQL["check_all"]).fetchall()
     except sqlite3.DatabaseError as error:
         if _is_missing_feature(error) or str(error).startswith(UNREADABLE):
             return str(error)
         raise
-    return next((str(result) for (result,) in results if not _FINE.fullmatch(result)), "")
+    problem = next((result for (result,) in results if not _FINE.fullmatch(result)), "")
+    # One result has a heading, and a line for each damaged page.
+    return " ".join(problem.splitlines()[:2])
 
 
 def _is_missing_feature(error: sqlite3.Error) -> bool:
