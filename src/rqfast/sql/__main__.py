@@ -50,6 +50,8 @@ def _create_queue(db: sqlite3.Connection, statements: Statements, queue: str | N
     for _, text in _rendered(statements):
         if re.match(r"CREATE (TABLE|INDEX|VIEW|TRIGGER(?=.* INSTEAD OF )) IF NOT EXISTS ", text):
             db.execute(text)
+    # The check of a backup writes to sqlite_master.
+    db.execute("PRAGMA writable_schema=ON")
 
 
 def _plan(db: sqlite3.Connection, text: str) -> Iterator[str]:
