@@ -96,3 +96,11 @@ def test_a_client_that_only_opens_deletes_nothing_by_its_own_clock(q, clock):
     q.open(clock=lambda: clock() + 7 * DAY).stats()
     assert rows(q, "dedup") == 1
     assert view.publish("g", 1, dedup_id="once") == seq
+
+
+def test_the_trial_of_a_removed_message_is_forgotten_after_30_days(q, clock):
+    q.open(clock=clock).publish("g", 1)
+    for name, days in (("old", 31), ("new", 29)):
+        q.execute(f"INSERT INTO {q.table('trials')} VALUES(?,?)", name, clock() - days * DAY)
+    q.open(clock=clock)
+    assert q.sql(f"SELECT attempt FROM {q.table('trials')}") == [("new",)]

@@ -21,6 +21,9 @@ def unsubscribe(queue: Hashable, wake: Callable[[], None]) -> None:
     """End a subscription, so that freeing its object runs no Python code. A Ctrl-C that arrives there would be lost."""
     with contextlib.suppress(ValueError):
         _waiting.get(queue, []).remove(weakref.WeakMethod(wake))
+    # Forget a queue without subscribers. Another thread may add one at any moment.
+    if not _waiting.get(queue) and (added := _waiting.pop(queue, None)):
+        _waiting.setdefault(queue, []).extend(added)
 
 
 def notify_committed(queue: Hashable, batch: Batch) -> None:

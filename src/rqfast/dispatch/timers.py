@@ -32,6 +32,8 @@ MAX_DELAY = 0.05
 UNABLE_PAUSE = 5.0
 # How often a client logs that a schedule skips runs, in seconds.
 LOG_INTERVAL = 60.0
+# For how many schedules it remembers that.
+MAX_LOGGED = 10_000
 
 
 class DueTimers:
@@ -89,6 +91,8 @@ class DueTimers:
 
     def _log_skip(self, name: str, now: float, what: str, level: int = logging.WARNING) -> None:
         if log.isEnabledFor(level) and now >= self._next_log.get(name, 0.0):
+            if len(self._next_log) >= MAX_LOGGED:
+                self._next_log.clear()
             self._next_log[name] = now + LOG_INTERVAL
             log.log(level, "schedule %r skips %s; catch_up='all' would keep every run", name, what)
 

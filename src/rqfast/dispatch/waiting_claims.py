@@ -275,6 +275,7 @@ class WaitingClaims:
 
     async def close(self) -> None:
         """Fail the waiting claims with `Closed`."""
+        notify.unsubscribe(self._backend.key, self.on_notified)
         self._fail(Closed("this transport was closed while a claim was waiting"))
         await cancel_tasks(self._task, self._checking)
         self._fail(Closed("this transport was closed while a claim was waiting"))
