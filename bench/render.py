@@ -26,6 +26,7 @@ GROUPS = {
     "own statements": "Calls with your own SQL",
     "limits": "Limits for all workers together",
     "scale": "Prefixes and limits in a large queue",
+    "looking": "Looking at a large queue, and many tenants",
     "producers": "Publishing a lot",
     "import": "Publishing a file",
     "tables": "Publishing a table",

@@ -1,0 +1,139 @@
+"""Looking at a large queue, and claiming next to many tenants. `--against 60f7fc7` adds the other side of `stats`."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import rqfast
+from rqfast.testing import Clock
+
+from .claims import MS, WARM, add_claims
+from .launch import CURRENT, ROOT
+from .older import Older
+from .report import Report, Row
+from .servers import Server
+from .sizes import Sizes
+
+GROUP = "looking"
+pytestmark = [pytest.mark.only(0, 1), pytest.mark.benchmark(group=GROUP), pytest.mark.timeout(1800)]
+ON_FILES_TOO = True
+
+TENANTS = 1000
+DAY = 86_400
+
+Queue = rqfast.Transport[Any]
+
+
+def fill(queue: Queue, clock: Clock, groups: int) -> None:
+    """Publish one message for each group. The tenants take turns, and time passes."""
+    for start in range(0, groups, 10_000):
+        queue.publish_many((f"tenant-{n % TENANTS}/{n}", n) for n in range(start, min(groups, start + 10_000)))
+        clock.advance(1)
+
+
+def look(source: Path, server: Server, clock: Clock, what: str) -> tuple[float, Any]:
+    command = [sys.executable, "-m", "bench.looking", server.url, "large", str(clock()), what]
+    output = subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(source)})
+    seconds, figures = json.loads(output)
+    return seconds * MS, figures
+
+
+def in_turn(count: int, *calls: Callable[[], float]) -> list[list[float]]:
+    """Return the results of each call, without those of the first rounds."""
+    sides: list[tuple[Callable[[], float], list[float]]] = [(call, []) for call in calls]
+    for n in range(WARM + count):
+        for call, times in sides[::-1] if n % 2 else sides:
+            times.append(call())
+    return [times[WARM:] for _, times in sides]
+
+
+def first_page(queue: Queue) -> float:
+    start = time.perf_counter()
+    assert len(queue.groups(order="name")) == 100
+    return time.perf_counter() - start
+
+
+@pytest.mark.own_server
+def test_large_queue(
+    benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int, older: Older | None
+) -> None:
+    groups, clock = sizes.groups[2], Clock()
+    few = max(100, groups // 100)
+
+    def compare(limits: str) -> None:
+        for what in ("stats", "scrape"):
+            ours: list[float] = []
+            theirs: list[float] = []
+            for _ in range(rounds):
+                milliseconds, figures = look(CURRENT, server, clock, what)
+                ours.append(milliseconds)
+                if older is not None:
+                    milliseconds, old = look(older.source, server, clock, what)
+                    assert figures == old
+                    theirs.append(milliseconds)
+            title = f"{'stats()' if what == 'stats' else 'a scrape'}, {groups:,} groups{limits}"
+            against, goal = (older.name, 0.1) if older else ("", None)
+            report.add(benchmark, Row(GROUP, server.name, title, against, "ms", ours, theirs, goal, at_most=True))
+
+    def run() -> None:
+        with (
+            rqfast.connect(server.url, queue="large", clock=clock) as large,
+            rqfast.connect(server.url, queue="small", clock=clock) as small,
+        ):
+            fill(small, clock, few)
+            fill(large, clock, groups)
+            ours, theirs = in_turn(sizes.claims, lambda: first_page(large), lambda: first_page(small))
+            title = f"first page of groups by name, {groups:,} groups"
+            add_claims(benchmark, report, GROUP, server.name, title, f"{few:,} groups", ours, theirs, goal=2)
+            compare("")
+            for tenant in range(TENANTS):
+                large.limit(f"tenant-{tenant}/", running=1)
+            assert large.claim_many(visibility=DAY, limit=TENANTS // 2)
+            compare(f", {TENANTS:,} limits of which half are reached")
+
+    benchmark.pedantic(run, rounds=1)
+
+
+def serve_each_once(queue: Queue, tenants: int) -> None:
+    for tenant in range(tenants):
+        queue.limit(f"tenant-{tenant}/", running=1)
+    queue.publish_many((f"tenant-{tenant}/{n}", n) for n in range(3) for tenant in range(tenants))
+    for _ in range(tenants // 20):
+        assert not queue.ack_many(queue.claim_many(limit=20, prefix="tenant-"))
+
+
+def claim_a_mail(queue: Queue, clock: Clock) -> float:
+    clock.advance(0.25)
+    queue.publish("mail/1", "hello")
+    start = time.perf_counter()
+    lease = queue.claim(prefix="mail/")
+    seconds = time.perf_counter() - start
+    assert lease is not None
+    queue.ack(lease)
+    return seconds
+
+
+def test_claim_next_to_tenants(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+    clock = Clock()
+
+    def run() -> None:
+        with (
+            rqfast.connect(server.url, queue="many", clock=clock) as many,
+            rqfast.connect(server.url, queue="few", clock=clock) as few,
+        ):
+            serve_each_once(many, 2000)
+            serve_each_once(few, 20)
+            ours, theirs = in_turn(sizes.claims, lambda: claim_a_mail(many, clock), lambda: claim_a_mail(few, clock))
+        title = "an unrelated claim next to 2,000 limited tenants with a backlog"
+        add_claims(benchmark, report, GROUP, server.name, title, "20 tenants", ours, theirs, goal=2)
+
+    benchmark.pedantic(run, rounds=1)
