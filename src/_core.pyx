@@ -31,7 +31,7 @@ from types import GenericAlias
 import orjson
 
 from rqfast.errors import (
-    Closed, ConfigError, DuplicateMessage, InvalidMessage, LeaseLost, MalformedReply, NoResults, OutcomeUnknown, OutOfOrder,
+    Closed, ConfigError, DiskError, DuplicateMessage, InvalidMessage, LeaseLost, MalformedReply, NoResults, OutcomeUnknown, OutOfOrder,
     RqfastError, SchemaError, StatementError, TransactionRefused, Unavailable, ZstdMissing,
 )
 

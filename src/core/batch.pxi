@@ -96,6 +96,21 @@ cdef class Batch:
         cdef Transaction one
         return {key for one in self.transactions for key in one.notifies}
 
+    @property
+    def new_rows(self):
+        """How many of its rows add a message to any queue or table, except as the follow-up of a settlement."""
+        cdef Transaction one
+        cdef Py_ssize_t count = len(self.publishes)
+        for one in self.transactions:
+            count += (len(one) if one._is_new() else 0) - len(one.publishes)
+        return count
+
+    @property
+    def adds_messages(self):
+        """True if it has new messages or follow-ups."""
+        cdef Transaction one
+        return bool(self.publishes) or any([one.notifies for one in self.transactions])
+
     def calls(self):
         """Return the operations of the batch. A claim stands for itself and its `ack=`."""
         cdef Settlement settle

@@ -15,7 +15,7 @@ cdef class Batcher:
     Lane 0 carries settlements and claims, the others carry publishes. A single lane carries everything.
     A group with pending operations stays in its lane. If `split_threshold` settlements and claims wait, another lane takes
     some. Then the server handles one request while the callers of the other run. With fewer, a second request costs more.
-    A batch ends at `max_rows` rows or `max_size` bytes.
+    A batch ends at `max_rows` rows or `max_size` bytes. After a full disk, `max_rows` is smaller for a few batches.
     An admin operation has its own request, after all earlier operations have ended. Later ones wait for it.
     It fails the operations that `streams` refuses, before any of them gets into a batch.
     """
@@ -24,6 +24,9 @@ cdef class Batcher:
     cdef readonly Py_ssize_t max_rows
     cdef public Py_ssize_t max_size
     cdef readonly Py_ssize_t split_threshold
+    cdef Py_ssize_t usual_rows
+    # The error for the new messages that wait when the next batch is made.
+    cdef object refusal
     cdef Py_ssize_t limit
     cdef dict group_lanes
     cdef dict last_with_key
@@ -45,7 +48,7 @@ cdef class Batcher:
                  Streams streams=None):
         self.streams = Streams() if streams is None else streams
         self.lanes = lanes
-        self.max_rows = max_rows
+        self.max_rows = self.usual_rows = max_rows
         self.split_threshold = split_threshold
         self.max_size = max_size
         self.group_lanes = {}
@@ -323,6 +326,8 @@ cdef class Batcher:
     def next_batch(self, int lane):
         """Return a batch for a free lane, or None if it has no work."""
         cdef Batch batch
+        if self.refusal is not None:
+            self._refuse_new()
         self._remove_refused()
         if self.blocked and lane == 0:
             self._release_blocked()
@@ -422,6 +427,52 @@ cdef class Batcher:
             self.put_back(batch)
         return bool(blamed)
 
+    def make_room(self, Batch batch not None, error):
+        """Requeue a batch that did not fit on the disk, so that a smaller one follows, or one without new messages.
+
+        Return False if that would not help. Then the error is for all calls of the batch.
+        """
+        cdef Py_ssize_t new = batch.new_rows
+        if not (isinstance(error, DiskError) and error.is_full):
+            return False
+        # Messages of streams may wait for room, but not ahead of the calls that would make it.
+        holds_up = new > 0 and (new < batch.rows or not all(map(_is_new, self._waiting_calls())))
+        is_final = error.is_refusal and new > 0 and (holds_up or batch.stream_calls < new)
+        if is_final or not self._halve(batch):
+            if not holds_up:
+                return False
+            self.refusal = error
+        self.put_back(batch)
+        return True
+
+    cdef bint _halve(self, Batch batch) except -1:
+        # Let the calls of a batch do less at once. Return False if they cannot.
+        cdef Py_ssize_t rows = min(self.max_rows, batch.rows)
+        cdef bint is_smaller = rows > 1
+        cdef ClaimSet claim_set
+        cdef Claim claim
+        if batch.admin is not None:
+            is_smaller = batch.admin.step > 1
+            batch.admin.step = max(1, batch.admin.step // 2)
+        if rows > 1:
+            self.max_rows = rows // 2
+        for claim_set in batch.claim_sets:
+            for claim in claim_set.claims:
+                is_smaller = is_smaller or claim.limit > 1
+                claim.limit = max(1, claim.limit // 2)
+                claim.runs, claim.depth = min(claim.runs, claim.limit), min(claim.depth, claim.limit)
+        return is_smaller
+
+    cdef int _refuse_new(self) except -1:
+        # This includes those that have arrived meanwhile. A caller that retries at once would spoil each batch.
+        cdef Operation call
+        error, self.refusal = self.refusal, None
+        for call in sorted(filter(_is_new, (<OperationQueue>self.queues[0]).to_list() + self.shared.to_list()),
+                           key=_sequence_of):
+            call._fail(_copy(error))
+        self.streams.has_news = True
+        return 0
+
     def put_back(self, Batch batch not None):
         """Requeue a batch that was not applied, in its lane and ahead of all later operations."""
         cdef OperationQueue queue = self.queues[batch.lane]
@@ -435,7 +486,8 @@ cdef class Batcher:
             if not call.in_transaction:
                 kept.append(call)
         for one in batch.transactions:
-            (too_large if one.stream is not None and one.size > self.max_size and len(one) > 1 else kept).append(one)
+            is_large = one.size > self.max_size or len(one) > self.max_rows
+            (too_large if one.stream is not None and is_large and len(one) > 1 else kept).append(one)
         queue.cut(queue.head, sorted(kept, key=_sequence_of))
         claims = [claim for claim_set in batch.claim_sets for claim in claim_set.claims if claim.ack is None]
         self.claims.cut(self.claims.head, claims)
@@ -593,6 +645,8 @@ cdef class Batcher:
             self.dedup_ids -= batch.dedup_ids
         if self.in_flight[batch.lane] is batch:
             self.in_flight[batch.lane] = None
+            if batch.outcome is not None:
+                self.max_rows = min(self.usual_rows, 2 * self.max_rows)
             if batch.admin is not None:
                 self._on_admin_step(batch.admin, batch.admin.has_more_steps and not batch.admin._is_abandoned())
             for call in batch.transactions:
@@ -732,6 +786,11 @@ cdef bint _is_unwanted(Operation call) except -1:
 
 cdef Bookmark _bookmark_of(Operation row):
     return (<RowStream?>row.stream).bookmark
+
+
+def _is_new(Operation call):
+    # True if it adds messages, and finishes none.
+    return call.kind == IS_PUBLISH or (call.kind == IS_TRANSACTION and (<Transaction>call)._is_new())
 
 
 def _sequence_of(Operation call):

@@ -124,6 +124,10 @@ cdef class Transaction(Operation):
     cdef bint _only_publishes(self) except -1:
         return not self.settlements and not self._has_own_result()
 
+    cdef bint _is_new(self) except -1:
+        # True if it adds messages to any queue or table, and finishes none.
+        return not self.settlements and self.reader is None and bool(self.publishes or self.notifies)
+
     cdef bint _is_abandoned(self) except -1:
         if self._has_own_result():
             return Operation._is_abandoned(self)

@@ -148,7 +148,14 @@ class DiskError(Unavailable, StatementError):
     """The disk of a SQLite file is full or failed, and nothing was applied. Internal.
 
     Callers catch it as `StatementError`. It is also `Unavailable`, because the same call works once the disk does.
+
+    Attributes:
+        is_full: a smaller transaction may fit.
+        is_refusal: rqfast refused new messages, to keep the room that finishing the others needs.
     """
+
+    is_full: bool = False
+    is_refusal: bool = False
 
     def __init__(self, message: str, text: str = "", statement: str = "") -> None:
         super().__init__(message)

@@ -23,6 +23,8 @@ from ..sql.names import check_queue, is_shared, table_names
 from ..sql.objects import CURRENT, LEGACY_TABLES, LEGACY_TRIGGERS, Version
 from .base import ReadFunction
 from .sqlite.connection import Connection
+from .sqlite.reserve import NO_LOAD, Reserve, Steps
+from .sqlite.shrink import shrink_now
 
 if TYPE_CHECKING:
     from .rqlite.http import RqliteClient
@@ -140,6 +142,8 @@ async def drop_queue(where: DatabaseUrl, queue: str) -> None:
             return
         drops = [one.drop for one in definitions(Statements(queue)) if one.declared.kind in ("table", "view")]
         await database.write([["DELETE FROM rqfast_schema WHERE queue=?", queue], *([text] for text in drops)])
+    if not where.is_rqlite:
+        shrink_now(sqlite_path(where.url))
 
 
 async def with_read_access(where: DatabaseUrl, work: Callable[[ReadFunction], Awaitable[T]]) -> T:
@@ -228,17 +232,13 @@ async def _on_sqlite(url: str, timeout: float) -> AsyncIterator[AdminConnection]
 
         async def write(statements: Sequence[Statement]) -> None:
             def transaction(db: sqlite3.Connection) -> None:
-                lock = connection.write_lock()
-                try:
-                    lock.acquire(timeout)
-                    db.execute("BEGIN IMMEDIATE")
+                def execute() -> None:
                     for text, *parameters in statements:
                         db.execute(text, parameters)
-                    db.commit()
-                finally:
-                    lock.release()
 
-            connection.run(transaction)
+                Reserve(path).write(db, NO_LOAD, Steps(lambda: db.execute("BEGIN IMMEDIATE"), execute, db.commit))
+
+            connection.run_in_turn(transaction)
 
         try:
             yield AdminConnection(read, write)

@@ -45,6 +45,7 @@ SECTIONS = {
         "verify": "check the data, and compare the nodes of a cluster",
         "backup": "copy the whole database into a checked file",
         "restore": "replace the whole database with a backup",
+        "compact": "return the free space of a SQLite file to the disk",
         "soak": "put load on a database while processes are killed",
         "inbox": "check your own table that workers use as a queue",
     },

@@ -434,6 +434,8 @@ class Dispatcher:
                     summary = self._backend.resolve(batch, reply)
                 self._after_commit(batch, summary)
         except Unavailable as error:
+            if self._batcher.make_room(batch, error):
+                return
             self._deadlines.failed_at = time.monotonic()
             self.outgoing.keep_waiting(self._batcher, batch, error, error)
             if must_pause := batch.has_callers:

@@ -226,6 +226,8 @@ class BlockingSqliteDispatcher:
         try:
             reply = self._database.run(batch)
         except Unavailable as error:
+            if self._batcher.make_room(batch, error):
+                return
             self.outgoing.keep_waiting(self._batcher, batch, error, error)
             if batch.has_callers:
                 self._batcher.put_back(batch)

@@ -64,6 +64,11 @@ class Statements:
         """The statements that count messages in the tables of older versions."""
         return self._render("old_stats.sql")
 
+    @cached_property
+    def space(self) -> dict[str, str]:
+        """The statements about the disk space of a SQLite file."""
+        return self._render("space.sql")
+
     def look(self, min_priority: int, only: tuple[str, str] | None) -> tuple[str, str, list[object]]:
         """Return the query that finds work for a claim: name, text, parameters after the time."""
         if only is not None and only[0] == "indexed":

@@ -127,6 +127,19 @@ class Connection:
                 if process.pid != os.getpid():
                     raise OutcomeUnknown("the process forked during this call, and the parent finishes it") from None
 
+    def run_in_turn(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        """Like `run`, while this connection has the `WriteLock`."""
+
+        def locked(db: sqlite3.Connection) -> T:
+            lock = self.write_lock()
+            try:
+                lock.acquire(self._busy_timeout)
+                return work(db)
+            finally:
+                lock.release()
+
+        return self.run(locked)
+
     def write_lock(self) -> WriteLock:
         """Return the lock for a transaction. Raise sqlite3's error if the file is gone. Call it inside `run`."""
         if self._files is not None:

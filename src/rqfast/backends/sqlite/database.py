@@ -52,9 +52,12 @@ from ..clock import (
 from ..other_queues import other_queues
 from ..upkeep import Upkeep
 from .connection import Connection
-from .errors import check_writable, is_busy, is_missing, translate_error
+from .errors import check_writable, is_busy, is_full, is_missing, translate_error
 from .files import warn_of_links
 from .reader import SqliteReader, read_snapshot
+from .reserve import FOLLOW_UP, NEW, NO_LOAD, Load, Reserve, Steps
+from .shrink import Shrinker
+from .space import INCREMENTAL, MB, empty_log, pragma
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -65,14 +68,25 @@ MAX_BATCH_SIZE = 2 << 20
 STREAM_BUSY_TIMEOUT = 0.1
 # The same for the upkeep. The next batch tries it again.
 UPKEEP_BUSY_TIMEOUT = 0.05
+# SQLite cuts a larger write-ahead log to this size when it starts again at its beginning.
+MAX_LOG = 64 * MB
 
 
-def _prepare(synchronous: str, busy_timeout: float, db: sqlite3.Connection) -> None:
+def _checkpoint_pages(synchronous: str) -> int:
+    """Return after how many pages SQLite copies the write-ahead log into the file."""
+    # With NORMAL, it waits for the disk only then. Its default of 1,000 pages is reached after about 150 claims.
+    return 4000 if synchronous == "NORMAL" else 1000
+
+
+def _prepare(is_file: bool, synchronous: str, busy_timeout: float, db: sqlite3.Connection) -> None:
     """Set up a connection for writes."""
     # Switching to WAL needs an exclusive lock, and SQLite does not wait for it.
     give_up = time.monotonic() + busy_timeout
     while True:
         try:
+            if is_file and not pragma(db, "page_count"):
+                # Only a new file gets this setting. Any other may belong to the user's application.
+                db.execute(f"PRAGMA auto_vacuum={INCREMENTAL}")
             db.execute("PRAGMA journal_mode=WAL").fetchall()
             break
         except sqlite3.Error as error:
@@ -80,17 +94,29 @@ def _prepare(synchronous: str, busy_timeout: float, db: sqlite3.Connection) -> N
                 raise
             time.sleep(0.01)
     db.execute(f"PRAGMA synchronous={synchronous}")
-    if synchronous == "NORMAL":
-        # SQLite waits for the disk only when it copies the write-ahead log into the file. By default, it does so
-        # after 1,000 pages, which is after about 150 claims.
-        db.execute("PRAGMA wal_autocheckpoint=4000")
+    db.execute(f"PRAGMA wal_autocheckpoint={_checkpoint_pages(synchronous)}").fetchall()
+    db.execute(f"PRAGMA journal_size_limit={MAX_LOG}").fetchall()
     # Keep temporary data in memory, so that a killed process leaves no files behind.
     db.execute("PRAGMA temp_store=MEMORY")
 
 
-def _drop(connections: list[Connection]) -> None:
+def _drop(connections: list[Connection], shrinker: Shrinker) -> None:
+    shrinker.stop_soon()
     for connection in connections:
         connection.drop()
+
+
+def _commit(db: sqlite3.Connection, rows: list[Any]) -> None:
+    # No signal can interrupt this C code. So after a Ctrl-C, the None shows that the commit took effect.
+    rows.extend(map(call, (db.commit,)))
+
+
+def _load(adds: Batch | Load) -> Load:
+    """Return what a transaction adds."""
+    if isinstance(adds, Load):
+        return adds
+    share = NEW if adds.new_rows else FOLLOW_UP if adds.adds_messages else 0.0
+    return Load(share, adds.size, adds.rows, adds.new_rows == adds.rows)
 
 
 class SqliteDatabase:
@@ -111,12 +137,16 @@ class SqliteDatabase:
         self._decode = options.decoder
         self._worker_id = ""
         self._texts = StatementTexts(self.statements.queue, False, self.statements.operate, self.statements.operations)
-        self._writer = Connection(path, busy_timeout, partial(_prepare, synchronous, busy_timeout))
+        self._writer = Connection(path, busy_timeout, partial(_prepare, self.is_file, synchronous, busy_timeout))
         # A database in memory has one connection.
         # Else slow reads have their own, so that the reads of claims never wait for them.
         self._readers = [] if path == ":memory:" else [SqliteReader(path, busy_timeout) for _ in ("quick", "slow")]
         self._files = [*(reader.connection for reader in self._readers), self._writer] if self._readers else []
-        self._finalizer = weakref.finalize(self, _drop, self._files)
+        self.reserve: Reserve = Reserve(path, self.statements)
+        # The log ends with a whole transaction, so it gets a little longer than SQLite's limit.
+        self._shrinker = Shrinker(path, _checkpoint_pages(synchronous) * 5000)
+        self._has_freed = False
+        self._finalizer = weakref.finalize(self, _drop, self._files, self._shrinker)
         self._finalizer.atexit = False
         self.closed: bool = False
         # The process that has opened the queue.
@@ -147,6 +177,7 @@ class SqliteDatabase:
         except BaseException as error:
             self._pid = 0
             if is_first:
+                self._shrinker.stop()
                 self._writer.close()
             if isinstance(error, sqlite3.Error):
                 raise self.as_error(error, "open") from error
@@ -161,16 +192,23 @@ class SqliteDatabase:
 
     def close(self) -> None:
         """Close the connection for good."""
+        # A short command that only reads or publishes must not take the pages that the workers use again and again.
+        must_shrink = self._has_freed and self.is_file and not self.closed and self._pid == os.getpid()
         self.closed = True
         for reader in self._readers:
             reader.close()
-        self._writer.close()
+        try:
+            self._shrinker.stop()
+            if must_shrink:
+                self._shrinker.finish(self._writer)
+        finally:
+            self._writer.close()
         # Once the queue is closed, freeing it must run no Python code.
         self._finalizer.detach()
 
     def drop(self) -> None:
         """Close the files from a finalizer."""
-        _drop(self._files)
+        _drop(self._files, self._shrinker)
 
     def _open_queue(self) -> None:
         while True:
@@ -182,7 +220,8 @@ class SqliteDatabase:
                 self._transaction(
                     migrations.upgrade_statements(
                         self.statements, self.queue, version, existing, beside_old=self._has_old_workers(), in_file=True
-                    )
+                    ),
+                    adds=NO_LOAD if self.statements.names["messages"] in existing else Load(NEW, is_queue=True),
                 )
             except sqlite3.DatabaseError as error:
                 if not migrations.lost_race(str(error)):
@@ -291,7 +330,7 @@ class SqliteDatabase:
             rows: list[Any] = []
             self._sent = batch, program, rows
             try:
-                self._transaction(program.statements(self.clock.now()), rows, timeouts)
+                self._transaction(program.statements(self.clock.now()), rows, timeouts, batch)
             except sqlite3.Error as error:
                 name = program.names[self._statement_index] if self._statement_index >= 0 else self._phase
                 if attempt == 1 and self._statement_index == 0 and "NOT NULL" in str(error):
@@ -309,6 +348,7 @@ class SqliteDatabase:
                     raise DuplicateMessage(self._known(batch)) from None
                 raise self.as_error(error, name) from error
             break
+        self._has_freed = self._has_freed or batch.new_rows < batch.rows
         return self._committed(program, rows)
 
     def _lock_timeouts(self, batch: Batch) -> tuple[float, float]:
@@ -397,8 +437,11 @@ class SqliteDatabase:
         """Run the requests of several lanes as one transaction. See `Backend`."""
         self._keep_up()
         program = merge(self._texts, requests)
+        # A refused request goes back to its client, which can tell new messages from follow-ups.
+        adds = Load(NEW if any(request.publish_count or request.after_claims for request in requests) else 0.0)
+        self._has_freed = True
         try:
-            replies = program.replies(self._transaction(program.statements(self.clock.now())))
+            replies = program.replies(self._transaction(program.statements(self.clock.now()), adds=adds))
         except sqlite3.Error as error:
             raise self.as_error(error, "shared transaction") from error
         assert replies is not None
@@ -502,16 +545,25 @@ class SqliteDatabase:
         return self._writer
 
     def _transaction(
-        self, program: list[list[Any]], rows: list[Any] | None = None, timeouts: tuple[float, float] | None = None
+        self,
+        program: list[list[Any]],
+        rows: list[Any] | None = None,
+        timeouts: tuple[float, float] | None = None,
+        adds: Batch | Load = NO_LOAD,
     ) -> list[list[Any]]:
         """Run statements. Add the rows of each to `rows`, and None after the commit."""
         # `run` has checked the connection for the transactions of batches.
         connection = self._connection() if rows is None else self._writer
         self._statement_index, self._phase = -1, "begin"
-        return connection.run(partial(self._write, program, [] if rows is None else rows, timeouts))
+        return connection.run(partial(self._write, program, [] if rows is None else rows, timeouts, adds))
 
     def _write(
-        self, program: list[list[Any]], rows: list[Any], timeouts: tuple[float, float] | None, db: sqlite3.Connection
+        self,
+        program: list[list[Any]],
+        rows: list[Any],
+        timeouts: tuple[float, float] | None,
+        adds: Batch | Load,
+        db: sqlite3.Connection,
     ) -> list[list[Any]]:
         # This runs again if a signal handler forks.
         rows.clear()
@@ -519,18 +571,36 @@ class SqliteDatabase:
         try:
             for_turn, for_lock = timeouts or (self.busy_timeout, self.busy_timeout)
             lock.acquire(for_turn)
-            self._writer.begin(for_lock)
-            for self._statement_index, statement in enumerate(program):
-                rows.append(list(map(list, db.execute(statement[0], statement[1:]))))
-            self._statement_index, self._phase = -1, "commit"
-            # No signal can interrupt this C code. So after a Ctrl-C, the None shows that the commit took effect.
-            rows.extend(map(call, (db.commit,)))
+            must_measure = not self.reserve.is_trusted(adds.size)
+            is_tight = must_measure and self.reserve.is_tight(adds.size)
+            if not is_tight:
+                try:
+                    self._writer.begin(for_lock)
+                    self._execute(db, program, rows)
+                    _commit(db, rows)
+                except sqlite3.Error as error:
+                    is_tight = is_full(error) and self.is_file
+                    if not is_tight:
+                        raise
+                    empty_log(db)
+            if is_tight:
+                begin, execute = partial(self._writer.begin, for_lock), partial(self._execute, db, program, rows)
+                self.reserve.write(db, _load(adds), Steps(begin, execute, partial(_commit, db, rows)))
         except BaseException:
             self._writer.roll_back()
             raise
         finally:
             lock.release()
+        if must_measure and self.is_file:
+            self.reserve.note_event(adds.size // adds.rows)
+            self._shrinker.watch(db)
         return rows[:-1]
+
+    def _execute(self, db: sqlite3.Connection, program: list[list[Any]], rows: list[Any]) -> None:
+        rows.clear()
+        for self._statement_index, statement in enumerate(program):
+            rows.append(list(map(list, db.execute(statement[0], statement[1:]))))
+        self._statement_index, self._phase = -1, "commit"
 
     def as_error(self, error: sqlite3.Error, doing: str) -> RqfastError:
         """Translate a SQLite error for the caller."""

@@ -16,6 +16,27 @@ _ADVICE = {
     sqlite3.SQLITE_CORRUPT: "the file is damaged; stop all programs that use it, and restore it from a backup",
     sqlite3.SQLITE_NOTADB: "this is not a SQLite database, or it is damaged; check the path",
 }
+_MAKE_ROOM = "let workers finish messages, purge them, drop dead letters, end the history, or free some disk space"
+
+
+class NoRoom(sqlite3.OperationalError):
+    """A transaction would take room that must stay free, and must be rolled back."""
+
+    def __init__(self, reserve: int) -> None:
+        super().__init__(f"the disk is full, except for {reserve / 1e6:,.1f} MB that are kept for finishing messages")
+        self.sqlite_errorcode = sqlite3.SQLITE_FULL
+
+
+def disk_full() -> sqlite3.Error:
+    """Return the error that SQLite raises for a full disk."""
+    error = sqlite3.OperationalError("database or disk is full")
+    error.sqlite_errorcode = sqlite3.SQLITE_FULL
+    return error
+
+
+def is_full(error: sqlite3.Error) -> bool:
+    # The index of the log is a file too, and grows with it.
+    return getattr(error, "sqlite_errorcode", None) in (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE)
 
 
 def translate_error(error: sqlite3.Error, path: str, doing: str) -> RqfastError:
@@ -30,9 +51,16 @@ def translate_error(error: sqlite3.Error, path: str, doing: str) -> RqfastError:
         )
     if text.startswith(_SCHEMA) and not is_users_statement(doing):
         return SchemaError(f"{path}: {text}; nothing was applied; run `rqfast schema check`")
-    advice = _ADVICE.get(code & 0xFF)
-    kind = DiskError if code & 0xFF in (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR) else StatementError
-    return kind(f"{path}: {text} ({doing}); nothing was applied" + (f"; {advice}" if advice else ""), text, doing)
+    if isinstance(error, NoRoom):
+        message = f"{path}: {text}; nothing was applied; {_MAKE_ROOM}"
+    else:
+        advice = _ADVICE.get(code & 0xFF)
+        message = f"{path}: {text} ({doing}); nothing was applied" + (f"; {advice}" if advice else "")
+    if code & 0xFF not in (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR):
+        return StatementError(message, text, doing)
+    translated = DiskError(message, text, doing)
+    translated.is_full, translated.is_refusal = is_full(error), isinstance(error, NoRoom)
+    return translated
 
 
 def check_writable(path: str) -> None:

@@ -97,8 +97,12 @@ class UserConnectionPublisher:
         number = cursor.execute(read[0], read[1:]).fetchone()[1] + 1
         slots: list[list[Any] | None] = []
         program = self._database.program(batch, self._lane, number)
-        for statement in program.statements(self._database.clock.now()):
-            slots.append([list(row) for row in cursor.execute(statement[0], statement[1:]).fetchall()])
+
+        def execute() -> None:
+            for statement in program.statements(self._database.clock.now()):
+                slots.append([list(row) for row in cursor.execute(statement[0], statement[1:]).fetchall()])
+
+        self._database.reserve.publish(cursor, batch.size, execute)
         return self._database.reply_of(program, slots)
 
     def _check(self, db: sqlite3.Connection, cursor: sqlite3.Cursor) -> None:

@@ -1,0 +1,184 @@
+"""Returns the free pages of a SQLite file, and a large log, to the volume.
+
+A thread does this, because the last ack may be followed by no other call. It runs only while the files are large.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+import sqlite3
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
+from queue import Empty, SimpleQueue
+
+from .connection import Connection
+from .errors import is_busy, is_full
+from .space import INCREMENTAL, MB, Pages, empty_log, file_size, pragma, read_pages
+
+log: logging.Logger = logging.getLogger("rqfast")
+
+# A file with fewer free bytes keeps them.
+MIN_FREE = 2 * MB
+# The seconds between two measurements of the thread.
+TICK = 0.5
+# After this many ticks without a commit, all free pages are returned.
+IDLE_TICKS = 3
+# A busy file shrinks only if more than half of it was free for this many ticks. It would just grow again otherwise.
+BUSY_TICKS = 10
+# The pages in one transaction, how long a step holds the write lock, and how long other writers have after it.
+STEP_PAGES, STEP_SECONDS, PAUSE = 128, 0.02, 0.005
+# How long closing a queue may shrink its file, and how long that waits for another writer, in seconds.
+CLOSE_SECONDS, LOCK_TIMEOUT = 5.0, 1.0
+
+
+def connect(path: str, busy_timeout: float = LOCK_TIMEOUT) -> Connection:
+    """Return a connection for `shrink`. A step that a power cut undoes does no harm, so its commit is not synced."""
+
+    def prepare(db: sqlite3.Connection) -> None:
+        if db.execute("PRAGMA journal_mode").fetchall() == [("wal",)]:
+            db.execute("PRAGMA synchronous=NORMAL")
+
+    return Connection(path, busy_timeout, prepare)
+
+
+def shrink(connection: Connection, keep: int = 0, is_over: Callable[[], bool] = bool) -> bool:
+    """Return all but `keep` free bytes in short steps, and empty the log. Return False if the log is still in use."""
+    # A step must not take the room that a checkpoint needs.
+    connection.run_in_turn(empty_log)
+    left = connection.run(_free_bytes) - keep
+    # Pages that others free meanwhile are left alone, so that this ends.
+    while left > 0 and not is_over() and (freed := connection.run_in_turn(partial(_step, left))):
+        left -= freed
+        time.sleep(PAUSE)
+    return connection.run_in_turn(empty_log)
+
+
+def shrink_now(path: str, seconds: float = math.inf) -> None:
+    """Shrink a file in this thread, for at most about `seconds`. An error is only logged, because nothing is lost."""
+    end = time.monotonic() + seconds
+    try:
+        with closing(connect(path)) as connection:
+            shrink(connection, is_over=lambda: time.monotonic() > end)
+    except sqlite3.Error as error:
+        log.debug("%s: its free space was not returned: %s", path, error)
+
+
+def _free_bytes(db: sqlite3.Connection) -> int:
+    """Return how many bytes steps can return."""
+    return read_pages(db).free if pragma(db, "auto_vacuum") == INCREMENTAL else 0
+
+
+def _step(wanted: int, db: sqlite3.Connection) -> int:
+    """Cut up to `wanted` bytes off the file's end, and return how many. Used pages there move to free ones."""
+    end = time.monotonic() + STEP_SECONDS
+    count, page_size, freed = STEP_PAGES, pragma(db, "page_size"), 0
+    while freed < wanted and (free := _free_bytes(db)) and (not freed or time.monotonic() < end):
+        pages = min(count, math.ceil(min(free, wanted - freed) / page_size))
+        try:
+            # `execute` would stop after the first page.
+            db.executescript(f"PRAGMA incremental_vacuum({pages})")
+            freed += pages * page_size
+        except sqlite3.Error as error:
+            if not is_full(error) or not empty_log(db) or count == 1:
+                raise
+            count //= 2
+    return freed
+
+
+class Shrinker:
+    """Watches one file for a connection that writes to it.
+
+    Args:
+        max_log: the size in bytes that the log reaches in normal use.
+    """
+
+    def __init__(self, path: str, max_log: int) -> None:
+        self._path = os.path.realpath(path)
+        self._max_log = max_log
+        self._thread: threading.Thread | None = None
+        self._pid = 0
+        # Unlike an Event, this is safe in a finalizer and after Ctrl-C.
+        self._stop: SimpleQueue[None] = SimpleQueue()
+
+    @property
+    def _is_running(self) -> bool:
+        return self._pid == os.getpid() and self._thread is not None and self._thread.is_alive()
+
+    def _is_large(self, db: sqlite3.Connection) -> bool:
+        """Return whether the files have space to return, or may have it after the next commits."""
+        return file_size(f"{self._path}-wal") > self._max_log or (
+            file_size(self._path) > MIN_FREE and pragma(db, "auto_vacuum") == INCREMENTAL
+        )
+
+    def watch(self, db: sqlite3.Connection) -> None:
+        """Start the thread if the files are large. It raises no error, because it follows a commit."""
+        with suppress(sqlite3.Error, RuntimeError):  # too many threads, or Python is exiting
+            if not self._is_running and self._is_large(db):
+                self._pid, self._stop = os.getpid(), SimpleQueue()
+                self._thread = threading.Thread(target=self._run, args=(self._stop,), name="rqfast: shrink")
+                self._thread.daemon = True
+                self._thread.start()
+
+    def stop_soon(self) -> None:
+        """End the thread after its current step."""
+        self._stop.put(None)
+
+    def stop(self) -> None:
+        """End the thread, and wait for it."""
+        self.stop_soon()
+        if self._thread is not None and self._is_running:
+            self._thread.join()
+        self._thread = None
+
+    def finish(self, writer: Connection) -> None:
+        """Return the free space now, because the writer closes."""
+        with suppress(sqlite3.Error):
+            if writer.run(self._has_waste):
+                shrink_now(self._path, CLOSE_SECONDS)
+
+    def _has_waste(self, db: sqlite3.Connection) -> bool:
+        return _free_bytes(db) > MIN_FREE or file_size(f"{self._path}-wal") > self._max_log
+
+    def _run(self, stop: SimpleQueue[None]) -> None:
+        # The versions and pages of the last ticks.
+        ticks: deque[tuple[int, Pages]] = deque(maxlen=BUSY_TICKS + 1)
+        with closing(connect(self._path)) as connection:
+            while not _wait(stop):
+                try:
+                    if not connection.run(self._is_large):
+                        return
+                    ticks.append(connection.run(lambda db: (pragma(db, "data_version"), read_pages(db))))
+                    keep = _needed(list(ticks))
+                    if keep is not None and connection.run(self._has_waste):
+                        ticks.clear()
+                        shrink(connection, keep, lambda: not stop.empty())
+                except sqlite3.Error as error:
+                    log.debug("%s: its free space was not returned: %s", self._path, error)
+                    if not is_busy(error):
+                        return
+
+
+def _wait(stop: SimpleQueue[None]) -> bool:
+    """Wait for the next tick. Return True if the thread must end."""
+    try:
+        stop.get(timeout=TICK)
+    except Empty:
+        return False
+    return True
+
+
+def _needed(ticks: list[tuple[int, Pages]]) -> int | None:
+    """Return how many free bytes the recent load needs, or None if the file must keep its size."""
+    if len(ticks) > IDLE_TICKS and ticks[-1][0] == ticks[-1 - IDLE_TICKS][0]:
+        return 0
+    now, peak = ticks[-1][1], max(pages.used for _, pages in ticks)
+    # If the file has grown, all its pages were in use between two ticks.
+    if len(ticks) > BUSY_TICKS and now.size <= ticks[0][1].size and now.size - peak > max(peak, MIN_FREE):
+        return peak - now.used
+    return None

@@ -1,0 +1,29 @@
+"""`rqfast compact`: return the free space of a SQLite file."""
+
+from __future__ import annotations
+
+from ..backends.sqlite.compact import compact_file
+from ..database_url import sqlite_path
+from .console import print_result, redact_url
+from .database import resolve_database
+from .exit_codes import InvalidUsage
+from .options import Json, Url
+
+
+def compact(url: Url = None, json: Json = False) -> None:
+    """Return the free space of a SQLite file to the disk. Programs can keep running.
+
+    A file with only rqfast's tables returns its space by itself afterwards. Any other file keeps its settings.
+    """
+    where = resolve_database(url)
+    if where.is_rqlite:
+        raise InvalidUsage(
+            "compact works only on a SQLite file; rqlite compacts its own database if you start each node with "
+            "-auto-vacuum-int, for example -auto-vacuum-int 24h"
+        )
+    name, done = redact_url(where.url), compact_file(sqlite_path(where.url))
+    text = f"Compacted {name} from {done.before / 1e6:,.1f} MB to {done.after / 1e6:,.1f} MB."
+    if not done.shrinks_by_itself:
+        text += " It has tables of your own, so it does not shrink by itself."
+    values = {"database": name, "bytes_before": done.before, "bytes": done.after}
+    print_result(json, values | {"shrinks_by_itself": done.shrinks_by_itself}, text)
