@@ -31,8 +31,8 @@ from types import GenericAlias
 import orjson
 
 from rqfast.errors import (
-    Closed, ConfigError, DiskError, DuplicateMessage, InvalidMessage, LeaseLost, MalformedReply, NoResults, OutcomeUnknown, OutOfOrder,
-    RqfastError, SchemaError, StatementError, TransactionRefused, Unavailable, ZstdMissing,
+    Closed, ConfigError, DiskError, DuplicateMessage, InvalidMessage, LeaseLost, MalformedReply, NoResults, OutcomeUnknown,
+    OutOfOrder, RqfastError, SchemaError, StatementError, TransactionRefused, Unavailable, ZstdMissing,
 )
 
 cdef object _dumps = orjson.dumps

@@ -96,14 +96,18 @@ def _prepare(is_file: bool, synchronous: str, busy_timeout: float, db: sqlite3.C
     db.execute(f"PRAGMA synchronous={synchronous}")
     db.execute(f"PRAGMA wal_autocheckpoint={_checkpoint_pages(synchronous)}").fetchall()
     db.execute(f"PRAGMA journal_size_limit={MAX_LOG}").fetchall()
+    if pragma(db, "auto_vacuum") == INCREMENTAL and pragma(db, "secure_delete"):
+        # Some builds of SQLite overwrite free pages. In such a file, that makes claims of large events a fifth slower.
+        db.execute("PRAGMA secure_delete=FAST").fetchall()
     # Keep temporary data in memory, so that a killed process leaves no files behind.
     db.execute("PRAGMA temp_store=MEMORY")
 
 
 def _drop(connections: list[Connection], shrinker: Shrinker) -> None:
-    shrinker.stop_soon()
     for connection in connections:
         connection.drop()
+    # If two connections close at the same moment, neither removes the log.
+    shrinker.stop_soon()
 
 
 def _commit(db: sqlite3.Connection, rows: list[Any]) -> None:
@@ -584,7 +588,8 @@ class SqliteDatabase:
                         raise
                     empty_log(db)
             if is_tight:
-                begin, execute = partial(self._writer.begin, for_lock), partial(self._execute, db, program, rows)
+                begin = partial(self._writer.begin, for_lock)
+                execute = partial(self._execute, db, self._leasing_at_once(program), rows)
                 self.reserve.write(db, _load(adds), Steps(begin, execute, partial(_commit, db, rows)))
         except BaseException:
             self._writer.roll_back()
@@ -595,6 +600,11 @@ class SqliteDatabase:
             self.reserve.note_event(adds.size // adds.rows)
             self._shrinker.watch(db)
         return rows[:-1]
+
+    def _leasing_at_once(self, program: list[list[Any]]) -> list[list[Any]]:
+        """Let claims lease all messages of their runs. A claim can take fewer if that does not fit, a nack cannot."""
+        leases = self.statements.queue["run_claim_leases"]
+        return [[*statement[:2], True] if statement[0] == leases else statement for statement in program]
 
     def _execute(self, db: sqlite3.Connection, program: list[list[Any]], rows: list[Any]) -> None:
         rows.clear()

@@ -37,7 +37,7 @@ MAX_COMMIT = 3 * MB
 EXPANSION = 4
 # A measurement is trusted for as long as all writers would need to use up the room, in bytes per second.
 MAX_SPEED = 4096 * MB
-MAX_TRUST = 0.1
+MAX_TRUST = 0.25
 # A transaction with more bytes always measures.
 SMALL = 64 << 10
 
