@@ -438,14 +438,14 @@ cdef class Batcher:
         # Messages of streams may wait for room, but not ahead of the calls that would make it.
         holds_up = new > 0 and (new < batch.rows or not all(map(_is_new, self._waiting_calls())))
         is_final = error.is_refusal and new > 0 and (holds_up or batch.stream_calls < new)
-        if is_final or not self._halve(batch):
+        if is_final or not self._reduce(batch):
             if not holds_up:
                 return False
             self.refusal = error
         self.put_back(batch)
         return True
 
-    cdef bint _halve(self, Batch batch) except -1:
+    cdef bint _reduce(self, Batch batch) except -1:
         # Let the calls of a batch do less at once. Return False if they cannot.
         cdef Py_ssize_t rows = min(self.max_rows, batch.rows)
         cdef bint is_smaller = rows > 1
@@ -459,7 +459,8 @@ cdef class Batcher:
         for claim_set in batch.claim_sets:
             for claim in claim_set.claims:
                 is_smaller = is_smaller or claim.limit > 1
-                claim.limit = max(1, claim.limit // 2)
+                # Each claim starts at its own limit again, and each attempt fills the disk. So take larger steps.
+                claim.limit = max(1, claim.limit // 4)
                 claim.runs, claim.depth = min(claim.runs, claim.limit), min(claim.depth, claim.limit)
         return is_smaller
 

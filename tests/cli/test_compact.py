@@ -101,7 +101,7 @@ def test_running_programs_lose_nothing() -> None:
 
 def test_a_killed_command_can_be_repeated(tmp_path: Path) -> None:
     after_a_backlog(script=OWN, kept=4000)
-    log = Path("q.db-wal")
+    log, before = Path("q.db-wal"), os.path.getsize("q.db")
     with subprocess.Popen([*COMMAND, "compact", "--url", "q.db"], env=environment(tmp_path)) as process:
         wait_until("the copy", lambda: process.poll() == 0 or (log.exists() and log.stat().st_size), 60, 0.001)
         process.kill()
@@ -109,7 +109,7 @@ def test_a_killed_command_can_be_repeated(tmp_path: Path) -> None:
         queue.ack(queue.claim())
         assert compact().status == 0
         assert queue.stats().messages == 3999
-    assert sql("PRAGMA freelist_count") == [(0,)]
+    assert os.path.getsize("q.db") < 43_000_000 < before
     assert sql("SELECT name FROM sqlite_master WHERE tbl_name LIKE 'own%'") == [("own %s notes",)]
     assert sql('SELECT rowid FROM "own %s notes"') == [(5,), (9,)]
 

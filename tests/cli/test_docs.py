@@ -21,13 +21,14 @@ LEFT_OUT = (
     "rqfast demo", "rqfast dev", "rqfast hub", "rqfast soak", "rqfast inbox", "rqfast web", "rqfast work shop.",
     "rqfast schedules pause", "rqfast schedules re", "rqfast schedules run",
 )  # fmt: skip
-# Parts of the output that differ in each run: times and rates.
+# Parts of the output that differ in each run: times, rates and the sizes of files.
 VARIES = (
     (re.compile(r"[\d.,]+ (ms|s|min|h)\b"), "AGE"),
     (re.compile(r"\d{4}-\d\d-\d\d "), ""),
     (re.compile(r"\d\d:\d\d:\d\d([.,]\d+)?"), "TIME"),
     (re.compile(r'(?<=["_]age":)[\d.e-]+'), "AGE"),
     (re.compile(r"[\d.,]+/s\b"), "RATE"),
+    (re.compile(r"from [\d.]+ MB to [\d.]+ MB"), "SIZES"),
     (re.compile(r"^((?:publish|claim and ack), \d+ \w+|publish_many) +[\d,]+"), r"\1 RATE"),
 )
 

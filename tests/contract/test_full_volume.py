@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import rqfast
-from rqfast import Id, PublishIncomplete, StatementError, Unavailable
+from rqfast import Column, PublishIncomplete, StatementError, Unavailable
 from tests.cli.command import call
 from tests.contract.processes import CONTEXT, join_all
 from tests.contract.storage import small_disk
@@ -24,7 +24,7 @@ REFUSED = "disk is full, except for .* let workers finish messages"
 EVENT = "x" * 10_000
 # Messages of `publish_many` and `publish_soon` wait this long for room.
 SHORT = {"busy_timeout": 0.3}
-JOBS = rqfast.Inbox.describe("jobs", id=Id("id", generated=True), locked_until="until", payload="payload")
+JOBS = rqfast.Inbox.describe("jobs", id=Column("id", generated=True), locked_until="until", payload="payload")
 
 
 @pytest.fixture
@@ -220,8 +220,8 @@ def test_a_worker_empties_a_full_queue(any_path: Path) -> None:
         async def handle(event: str) -> rqfast.Ack:
             return rqfast.Ack(publish=[("next", "done")] if event == EVENT else [])
 
-        worker.run(burst=True)
-        assert (worker.counts.acked, worker.counts.failed, queue.stats().messages) == (2 * stored, 0, 0)
+        counts = worker.run(burst=True)
+        assert (counts.acked, counts.failed, queue.stats().messages) == (2 * stored, 0, 0)
 
 
 def test_a_history_leaves_room(any_path: Path) -> None:

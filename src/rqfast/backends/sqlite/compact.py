@@ -12,11 +12,11 @@ from typing import NamedTuple
 
 from ...errors import RqfastError, SchemaError, Unavailable
 from ...sql import Statements
-from ...sql.names import harel_prefix, quote, table_names
+from ...sql.names import quote
 from .connection import Connection
 from .errors import check_writable, is_busy, is_full, translate_error
 from .reserve import FLOOR
-from .shrink import connect, shrink
+from .shrink import connect, has_only_queues, shrink
 from .space import INCREMENTAL, MB, empty_log, file_size, pragma, read_pages, read_volume, setting
 
 BUSY_TIMEOUT = 10.0
@@ -74,11 +74,12 @@ def _compact(connection: Connection, path: str) -> int:
 def _rewrite(path: str, statements: Statements, db: sqlite3.Connection) -> None:
     """Copy the used pages in one transaction. A file with only rqfast's tables can shrink in steps afterwards."""
     empty_log(db)
-    sql, pages, is_ours = statements.space, read_pages(db), _is_ours(statements, db)
+    sql, pages, is_ours = statements.space, read_pages(db), has_only_queues(db)
     try:
         if is_ours:
             db.execute(f"PRAGMA auto_vacuum={INCREMENTAL}")
-        elif not pages.free:
+        elif pages.free < MB:
+            # That is not worth the pause.
             return
         if (free := read_volume(path).free) < pages.used + FLOOR:
             raise Unavailable(
@@ -98,14 +99,6 @@ def _rewrite(path: str, statements: Statements, db: sqlite3.Connection) -> None:
         empty_log(db)
         for (index,) in db.execute(sql["pins"]).fetchall():
             db.execute(sql["unpin"] % quote(index))
-
-
-def _is_ours(statements: Statements, db: sqlite3.Connection) -> bool:
-    """Return whether rqfast has created all tables. Those of harel belong to its application."""
-    queues = [row[0] or None for row in db.execute(statements.opening["registry_versions"]).fetchall()]
-    ours = {name for queue in queues if harel_prefix(queue) is None for name in table_names(queue).values()}
-    tables = db.execute(statements.space["all_tables"]).fetchall()
-    return all(name in ours or name.startswith("rqfast_") for (name,) in tables)
 
 
 def _vacuum(db: sqlite3.Connection, seconds: float) -> bool:

@@ -128,19 +128,21 @@ class Reserve:
         """
         if load.share and not load.is_queue and not self._has_dedup_index:
             self._create_dedup_index(db, steps.begin)
-        for is_last in (False, True):
+        for is_repeated in (False, True):
+            volume = read_volume(self._path)
+            is_short = is_repeated or volume.free < 1.5 * reserve_of(volume)
             # Some builds of SQLite overwrite deleted pages. Deleting then needs as much room in the log as it frees.
-            must_skip_zeros = is_last and pragma(db, "secure_delete") == 1
+            must_skip_zeros = is_short and pragma(db, "secure_delete") == 1
             with setting(db, "secure_delete", "FAST") if must_skip_zeros else nullcontext():
                 try:
-                    self._attempt(db, load, steps)
+                    self._attempt(db, volume, load, steps)
                     return
                 except sqlite3.Error as error:
                     if isinstance(error, NoRoom) or not is_full(error):
                         raise
                     # The log has taken all free space.
                     empty_log(db)
-                    if is_last:
+                    if is_repeated or (is_short and not volume.log):
                         raise
 
     def _create_dedup_index(self, db: sqlite3.Connection, begin: Callable[[], object]) -> None:
@@ -153,9 +155,8 @@ class Reserve:
             db.rollback()
         self._has_dedup_index = True
 
-    def _attempt(self, db: sqlite3.Connection, load: Load, steps: Steps) -> None:
-        volume, pages = read_volume(self._path), read_pages(db)
-        keep = self._keep(db, volume, load)
+    def _attempt(self, db: sqlite3.Connection, volume: Volume, load: Load, steps: Steps) -> None:
+        pages, keep = read_pages(db), self._keep(db, volume, load)
         is_short = _room(volume, pages) < keep + EXPANSION * load.size
         must_grow = _growth(volume, pages) > 0 and (is_short or not load.only_publishes)
         if volume.log and (must_grow or (is_short and load.share)):

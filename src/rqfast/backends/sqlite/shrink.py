@@ -17,9 +17,11 @@ from contextlib import closing, suppress
 from functools import partial
 from queue import Empty, SimpleQueue
 
+from ...sql import Statements
+from ...sql.names import harel_prefix, table_names
 from .connection import Connection
 from .errors import is_busy, is_full
-from .space import INCREMENTAL, MB, Pages, empty_log, file_size, pragma, read_pages
+from .space import INCREMENTAL, MB, Pages, empty_log, file_size, pragma, read_pages, setting
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -33,8 +35,10 @@ IDLE_TICKS = 3
 BUSY_TICKS = 10
 # The pages in one transaction, how long a step holds the write lock, and how long other writers have after it.
 STEP_PAGES, STEP_SECONDS, PAUSE = 128, 0.02, 0.005
+# Copying this many bytes takes as long as a few steps.
+MAX_COPY = 8 * MB
 # How long closing a queue may shrink its file, and how long that waits for another writer, in seconds.
-CLOSE_SECONDS, LOCK_TIMEOUT = 5.0, 1.0
+CLOSE_SECONDS, LOCK_TIMEOUT = 10.0, 1.0
 
 
 def connect(path: str, busy_timeout: float = LOCK_TIMEOUT) -> Connection:
@@ -51,6 +55,7 @@ def shrink(connection: Connection, keep: int = 0, is_over: Callable[[], bool] = 
     """Return all but `keep` free bytes in short steps, and empty the log. Return False if the log is still in use."""
     # A step must not take the room that a checkpoint needs.
     connection.run_in_turn(empty_log)
+    connection.run_in_turn(partial(_copy_if_few, keep))
     left = connection.run(_free_bytes) - keep
     # Pages that others free meanwhile are left alone, so that this ends.
     while left > 0 and not is_over() and (freed := connection.run_in_turn(partial(_step, left))):
@@ -67,6 +72,27 @@ def shrink_now(path: str, seconds: float = math.inf) -> None:
             shrink(connection, is_over=lambda: time.monotonic() > end)
     except sqlite3.Error as error:
         log.debug("%s: its free space was not returned: %s", path, error)
+
+
+def has_only_queues(db: sqlite3.Connection) -> bool:
+    """Return whether rqfast has created all tables. Those of harel belong to its application."""
+    statements = Statements(None)
+    queues = [row[0] or None for row in db.execute(statements.opening["registry_versions"]).fetchall()]
+    ours = {name for queue in queues if harel_prefix(queue) is None for name in table_names(queue).values()}
+    tables = db.execute(statements.space["all_tables"]).fetchall()
+    return all(name in ours or name.startswith("rqfast_") for (name,) in tables)
+
+
+def _copy_if_few(keep: int, db: sqlite3.Connection) -> None:
+    """Copy the few used pages of a large file. Steps would search the list of free pages once for each of them."""
+    if read_pages(db).used + keep < MAX_COPY < _free_bytes(db) // 2 and has_only_queues(db):
+        try:
+            with setting(db, "temp_store", "MEMORY"):
+                db.execute("VACUUM")
+        except sqlite3.Error as error:
+            if not is_full(error):
+                raise
+            empty_log(db)
 
 
 def _free_bytes(db: sqlite3.Connection) -> int:
