@@ -421,9 +421,9 @@ class Dispatcher:
 
     async def _run_batch(self, lane: int, batch: Batch) -> None:
         """Send a batch and give its operations their results."""
-        self._add_upkeep(batch)
         must_pause = False
         try:
+            self._add_upkeep(batch)
             reply = await self._send_until_decided(lane, batch)
             self._batcher.max_size = self._backend.max_request_size
             if reply is None:
@@ -502,7 +502,7 @@ class Dispatcher:
     async def _maintain(self) -> None:
         try:
             await self._backend.maintain()
-        except RqfastError as error:
+        except Exception as error:  # also from the user's clock
             log.warning("the hourly upkeep failed, and claims may be slow until it succeeds: %s", error)
 
     def _closed_error(self, lane: int) -> RqfastError:
