@@ -36,7 +36,11 @@ COMPOSED: dict[str, set[str]] = {
     "sql/task_results.py": {"quote(messages)"},
     "devserver/clock.py": {"name", "','.join('?' * len(given))"},  # one of its own functions
     "devserver/database.py": {"synchronous"},  # OFF or NORMAL
-    "backends/sqlite/database.py": {"synchronous"},  # one of a fixed list
+    # One of a fixed list, and integers.
+    "backends/sqlite/database.py": {"synchronous", "INCREMENTAL", "MAX_LOG", "_checkpoint_pages(synchronous)"},
+    "backends/sqlite/compact.py": {"INCREMENTAL"},
+    "backends/sqlite/shrink.py": {"pages"},  # an integer
+    "backends/sqlite/space.py": {"name", "value", "before"},  # constants of its callers, and an integer
     "sql/user_statements.py": {"name"},  # the text of an error
     "testing/clock.py": {"quote(column)", "quote(inbox.table)"},
     "backends/sqlite/connection.py": {"int(milliseconds)"},
