@@ -41,7 +41,7 @@ def registry(q: MixedQueue) -> list[Row]:
 def triggers(q: MixedQueue) -> int:
     query = (
         "SELECT count(*) FROM sqlite_master WHERE type='trigger' AND sql NOT LIKE '%INSTEAD OF%' "
-        "AND name NOT LIKE '%tracebacks_drop' AND name NOT LIKE '%followers_lease'"
+        "AND name NOT LIKE '%tracebacks_drop' AND name NOT LIKE '%followers_lease' AND name NOT LIKE '%limit_ends'"
     )
     return int(q.sql(query)[0][0])
 
@@ -133,7 +133,7 @@ def test_a_server_that_is_killed_while_it_upgrades() -> None:
         assert cluster.query("SELECT count(*) FROM messages") == [(MANY + 5 - 1,)]
         assert cluster.query(
             "SELECT count(*) FROM sqlite_master WHERE type='trigger' AND sql NOT LIKE '%INSTEAD OF%' "
-            "AND name NOT LIKE '%tracebacks_drop' AND name NOT LIKE '%followers_lease'"
+            "AND name NOT LIKE '%tracebacks_drop' AND name NOT LIKE '%followers_lease' AND name NOT LIKE '%limit_ends'"
         ) == [(9,)]
 
 

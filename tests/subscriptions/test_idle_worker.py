@@ -45,7 +45,7 @@ def test_all_subscriptions_share_their_polls(proxy, kind):
     run(scenario())
 
 
-@pytest.mark.parametrize("read", ["tbl_name", "claims IS NOT NULL FROM"], ids=["indexes", "limits"])
+@pytest.mark.parametrize("read", ["tbl_name", "AS is_urgent FROM"], ids=["indexes", "limits"])
 @pytest.mark.parametrize("fault", ["hangs", "fails"])
 def test_messages_are_handled_without_an_optional_read(proxy, read, fault):
     worker, seen = Worker(proxy.url, discover=False, timeout=60), []
