@@ -201,6 +201,9 @@ class Node:
     def pause(self) -> None:
         """Send SIGSTOP. Connections stay open, but nothing answers."""
         self._signal(signal.SIGSTOP)
+        if self._process is not None and hasattr(os, "waitid"):
+            # On a busy machine, some threads still answer requests after the signal was sent.
+            os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         self.paused = True
 
     def resume(self) -> None:
