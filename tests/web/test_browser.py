@@ -271,6 +271,7 @@ def test_every_action(show: Show, queue: rqfast.Transport[Any]) -> None:
 
 
 def assert_fits(page: Page) -> None:
+    page.wait_for_load_state()  # the text is there before the style sheet
     for width, height, colours in SIZES:
         page.set_viewport_size({"width": width, "height": height})
         page.emulate_media(color_scheme=colours)
