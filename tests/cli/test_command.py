@@ -16,8 +16,8 @@ import pytest
 
 import rqfast
 from rqfast.cli.commands import NAMES
-from rqfast.cli.console import redact_url
-from rqfast.cli.exit_codes import epilog
+from rqfast.cli.common.console import redact_url
+from rqfast.cli.common.exit_codes import epilog
 from tests.cli.command import COMMAND, SECONDS, call, commands, environment
 from tests.devserver import DevServer
 from tests.security.strangers import Answer, Stranger
@@ -83,7 +83,7 @@ def test_each_command_has_the_common_options_and_names_its_special_exit_codes() 
 def test_no_node_is_3(monkeypatch: pytest.MonkeyPatch) -> None:
     with DevServer() as server:
         url = server.url
-    monkeypatch.setattr("rqfast.cli.database.CONNECT_RETRIES", 1)
+    monkeypatch.setattr("rqfast.cli.common.database.CONNECT_RETRIES", 1)
     ran = call("stats", "--url", url.replace("//", "//user:secret@"))
     assert (ran.status, ran.out) == (3, ""), ran
     assert "(connection refused)" in ran.err and "ssl:" not in ran.err

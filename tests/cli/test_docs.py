@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from rqfast.cli.exit_codes import COMMAND_MEANINGS, MEANINGS, describe_codes
+from rqfast.cli.common.exit_codes import COMMAND_MEANINGS, MEANINGS, describe_codes
 from tests.cli.command import Ran, call, commands, rqfast_command
 from tests.docs.pages import blocks
 from tests.docs.session import commands as shown_commands

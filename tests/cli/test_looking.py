@@ -11,8 +11,8 @@ import pytest
 from rich.console import Console
 
 import rqfast
-from rqfast.cli.top_data import Snapshot, TopPoller
-from rqfast.cli.top_screen import View, draw
+from rqfast.cli.top.data import Snapshot, TopPoller
+from rqfast.cli.top.screen import View, draw
 from rqfast.verify.report import NodeState
 from tests.cli.command import call
 from tests.cli.conftest import Place

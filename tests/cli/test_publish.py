@@ -313,7 +313,7 @@ def test_a_slow_pipe_is_published_as_it_comes_and_the_end_is_exact(folder: Path)
 @pytest.mark.skipif(sys.platform == "win32", reason="sends signals")
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_step_is_interrupted_only_by_the_second_signal(number: signal.Signals) -> None:
-    from rqfast.cli.terminal import DeferredInterrupts
+    from rqfast.cli.common.terminal import DeferredInterrupts
 
     before, done = signal.getsignal(number), []
 

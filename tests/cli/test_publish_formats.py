@@ -57,7 +57,7 @@ def test_each_form_in_each_encoding(form):
 @pytest.mark.parametrize("form", FORMS)
 def test_input_that_arrives_byte_by_byte(form, monkeypatch):
     whole = publish(FORMS[form], "--json").json[0]
-    monkeypatch.setattr("rqfast.cli.reading.source.BLOCK_SIZE", 1)
+    monkeypatch.setattr("rqfast.cli.publish.reading.source.BLOCK_SIZE", 1)
     assert publish(FORMS[form], "--json").json[0]["lines"] == whole["lines"]
     assert events() == ROWS * 2
 
@@ -123,7 +123,7 @@ def test_a_repeated_header_sets_the_order(skip, expected):
 
 
 def test_a_last_row_of_totals(monkeypatch):
-    monkeypatch.setattr("rqfast.cli.reading.source.BLOCK_SIZE", 4)
+    monkeypatch.setattr("rqfast.cli.publish.reading.source.BLOCK_SIZE", 4)
     text = "g,n\nTotal,1\nä,2\nTotal,3\n\n"
     assert "line 4: the last row looks like totals" in publish(text, "--resume", "state").err
     assert len(stored("Total")) == 1
@@ -159,7 +159,7 @@ def test_resume_and_skip(write):
 
 @pytest.mark.parametrize("damage", [",", "ä,1,2"])
 def test_a_file_of_many_chunks_continues_after_each_damage(damage, monkeypatch):
-    monkeypatch.setattr("rqfast.cli.reading.source.BLOCK_SIZE", 16)
+    monkeypatch.setattr("rqfast.cli.publish.reading.source.BLOCK_SIZE", 16)
     rows = [f"ä,{n}" for n in range(60)]
     for good in (5, 6, 23, 50, 60):
         Path("f").write_text("\n".join(["g,n", *rows[:good], damage + "x", *rows[good:]]), encoding="utf-8")

@@ -53,7 +53,7 @@ def line(n):
     ids=["jsonl", "csv", "json"],
 )
 def test_each_kind_of_bad_record(start, good, bad, end, block_size, monkeypatch):
-    monkeypatch.setattr("rqfast.cli.reading.source.BLOCK_SIZE", block_size)
+    monkeypatch.setattr("rqfast.cli.publish.reading.source.BLOCK_SIZE", block_size)
     data = start + b"".join(good % n + text + end for n, text in enumerate(bad)) + good % 9 + b"]" * (start == b"[")
     ran = publish(data, *REJECT)
     assert ran.ok.out.endswith(f" Rejected {len(bad)} records; see bad.jsonl.\n")

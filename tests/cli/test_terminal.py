@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from rqfast.cli.console import ellipsize_middle
+from rqfast.cli.common.console import ellipsize_middle
 from tests.cli.command import Terminal, call
 from tests.cli.conftest import Place
 from tests.devserver import DevServer

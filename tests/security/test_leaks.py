@@ -19,7 +19,7 @@ import pytest
 
 import rqfast
 from rqfast.cli.app import run
-from rqfast.cli.console import redact_url
+from rqfast.cli.common.console import redact_url
 from rqfast.cli.soak import introduction
 from rqfast.hooks import Event
 from rqfast.observe.prometheus import QueueCollector

@@ -1,6 +1,7 @@
 """The command `rqfast`, which needs the extra `cli`.
 
-`app.py` assembles the commands. Each command is in the module of the same name.
+`app.py` assembles the commands. Each command is in the module or package of the same name. What several commands
+share is in `common/`.
 """
 
 from __future__ import annotations

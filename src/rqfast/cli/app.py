@@ -14,9 +14,9 @@ import typer
 
 from .. import __version__
 from .commands import NAMES, CommandGroup
-from .console import print_error, printable
-from .exit_codes import INTERRUPTED, OK, PIPE_CLOSED, USAGE, InvalidUsage, code_of, epilog
-from .text import describe_error
+from .common.console import print_error, printable
+from .common.exit_codes import INTERRUPTED, OK, PIPE_CLOSED, USAGE, InvalidUsage, code_of, epilog
+from .common.text import describe_error
 
 # Click's class for a usage error. The module that has it depends on the version of typer.
 UsageError: type[Any] = typer.BadParameter.__mro__[1]

@@ -13,11 +13,11 @@ from typing import Annotated, TypeAlias
 import typer
 
 from ..backends.backup import Backup, write_backup
-from .console import print_result, redact_url
-from .database import resolve_database
-from .exit_codes import InvalidUsage
-from .options import Json, Url
-from .progress import Bar
+from .common.console import print_result, redact_url
+from .common.database import resolve_database
+from .common.exit_codes import InvalidUsage
+from .common.options import Json, Url
+from .common.progress import Bar
 
 File: TypeAlias = Annotated[str, typer.Argument(help="The backup, a SQLite file.", metavar="FILE", show_default=False)]
 

@@ -18,10 +18,10 @@ from ..errors import RqfastError
 from ..soak.run import new_queue_name
 from ..transport.aio import AsyncTransport
 from ..transport.connect import connect_async
-from .console import Column, json_line, print_error, print_table, print_text, redact_url
-from .database import CONNECT_RETRIES, resolve_database, temporary_database
-from .options import Json, Url, duration_option
-from .progress import Bar
+from .common.console import Column, json_line, print_error, print_table, print_text, redact_url
+from .common.database import CONNECT_RETRIES, resolve_database, temporary_database
+from .common.options import Json, Url, duration_option
+from .common.progress import Bar
 
 PUBLISHERS, WORKERS, BATCH = 256, 64, 5000
 VISIBILITY = 60.0

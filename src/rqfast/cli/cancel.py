@@ -7,9 +7,9 @@ from typing import Annotated
 import typer
 
 from ..text import count
-from .console import print_result
-from .database import name_of, open_queue
-from .options import Json, Queue, Url
+from .common.console import print_result
+from .common.database import name_of, open_queue
+from .common.options import Json, Queue, Url
 
 
 def cancel(

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from ..backends.sqlite.compact import compact_file
 from ..database_url import sqlite_path
-from .console import print_result, redact_url
-from .database import resolve_database
-from .exit_codes import InvalidUsage
-from .options import Json, Url
+from .common.console import print_result, redact_url
+from .common.database import resolve_database
+from .common.exit_codes import InvalidUsage
+from .common.options import Json, Url
 
 
 def compact(url: Url = None, json: Json = False) -> None:

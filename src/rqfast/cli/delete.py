@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from ..text import describe_queue
-from .console import print_result
-from .database import name_of, open_queue
-from .exit_codes import CommandError
-from .options import Json, MessageId, Queue, Url
-from .text import suggest_command
+from .common.console import print_result
+from .common.database import name_of, open_queue
+from .common.exit_codes import CommandError
+from .common.options import Json, MessageId, Queue, Url
+from .common.text import suggest_command
 
 
 def delete(seq: MessageId, url: Url = None, queue: Queue = None, json: Json = False) -> None:

@@ -12,9 +12,9 @@ from ..soak.flights import MessageFile
 from ..soak.plan import MAX_PROCESSES, Plan
 from ..soak.processes import Kill
 from ..soak.run import Result, new_queue_name
-from .console import print_facts, print_text, redact_url
-from .database import resolve_database
-from .exit_codes import FAILED, OK
+from .common.console import print_facts, print_text, redact_url
+from .common.database import resolve_database
+from .common.exit_codes import FAILED, OK
 from .soak import SoakProgress, run_plan, violations
 
 

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from ..devserver import DevServer
-from .console import print_text
+from .common.console import print_text
 
 
 def dev(

@@ -9,10 +9,10 @@ import typer
 from ..error_kinds import headline
 from ..messages import FoundMessage
 from ..text import brief, escape_control_characters
-from .console import Column
-from .database import open_queue
-from .exit_codes import FAILED, InvalidUsage
-from .options import Json, Limit, Payload, Queue, Url
+from .common.console import Column
+from .common.database import open_queue
+from .common.exit_codes import FAILED, InvalidUsage
+from .common.options import Json, Limit, Payload, Queue, Url
 from .peek import print_messages
 
 COLUMNS = (

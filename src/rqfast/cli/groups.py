@@ -13,9 +13,9 @@ from ..old_forms import current_state
 from ..text import age, brief
 from ..transport.admin import STATES
 from ..transport.sync import Transport
-from .console import Column, print_list
-from .database import open_queue
-from .options import Json, Limit, Queue, Url
+from .common.console import Column, print_list
+from .common.database import open_queue
+from .common.options import Json, Limit, Queue, Url
 
 COLUMNS = (
     Column("group", lambda group: group.group_id, narrow="middle"),

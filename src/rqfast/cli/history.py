@@ -9,12 +9,12 @@ import typer
 
 from ..text import age, brief, describe_queue
 from ..units import parse_duration
-from .console import Column, print_result
-from .database import name_of, open_queue
-from .exit_codes import InvalidUsage
-from .options import GroupOrAll, Json, Limit, Payload, Queue, Url, Yes
+from .common.console import Column, print_result
+from .common.database import name_of, open_queue
+from .common.exit_codes import InvalidUsage
+from .common.options import GroupOrAll, Json, Limit, Payload, Queue, Url, Yes
 from .peek import print_messages
-from .text import confirm_or_exit
+from .common.text import confirm_or_exit
 
 COLUMNS = (
     Column("id", lambda message: str(message.seq), right=True),

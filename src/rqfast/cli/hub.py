@@ -26,13 +26,13 @@ from ..errors import ConfigError, RqfastError
 from ..sql.names import harel_prefix
 from ..text import count
 from ..transport.connect import make_backend
-from .console import json_line, print_text
-from .database import resolve_database
-from .exit_codes import FAILED, CommandError
-from .log import Level, log_to_stderr
-from .metrics import MetricsPort, serve_metrics
-from .options import Json, Url, UrlFirst
-from .supervised import Parent, rqfast_command
+from .common.console import json_line, print_text
+from .common.database import resolve_database
+from .common.exit_codes import FAILED, CommandError
+from .common.log import Level, log_to_stderr
+from .common.metrics import MetricsPort, serve_metrics
+from .common.options import Json, Url, UrlFirst
+from .common.supervised import Parent, rqfast_command
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry

@@ -8,11 +8,11 @@ from typing import Annotated
 import typer
 
 from ..text import brief, describe_queue
-from .console import Column, print_list, print_result
-from .database import name_of, open_queue
-from .exit_codes import CommandError
-from .options import Json, Queue, Url
-from .text import suggest_command
+from .common.console import Column, print_list, print_result
+from .common.database import name_of, open_queue
+from .common.exit_codes import CommandError
+from .common.options import Json, Queue, Url
+from .common.text import suggest_command
 
 COLUMNS = (
     Column("name", lambda one: one.name, narrow="fold"),

@@ -12,11 +12,11 @@ from ..errors import ConfigError, SchemaError
 from ..inbox.inspect import inspect_table
 from ..inbox.statements import RequiredIndex
 from ..inbox.table import Address, Inbox, as_address
-from .console import Column, json_line, print_table, print_text
-from .database import resolve_database
-from .exit_codes import FAILED
-from .loading import load_object
-from .options import Json, Url
+from .common.console import Column, json_line, print_table, print_text
+from .common.database import resolve_database
+from .common.exit_codes import FAILED
+from .common.loading import load_object
+from .common.options import Json, Url
 
 inbox = typer.Typer(name="inbox", help="Check your own table that workers use as a queue.", no_args_is_help=True)
 

@@ -11,11 +11,11 @@ from .. import messages
 from ..text import age, describe_queue
 from ..transport.operator_api import OperatorApi
 from ..units import parse_rate
-from .console import Column, print_list, print_result
-from .database import name_of, open_queue
-from .exit_codes import CommandError, InvalidUsage
-from .options import Json, Queue, Url
-from .text import suggest_command
+from .common.console import Column, print_list, print_result
+from .common.database import name_of, open_queue
+from .common.exit_codes import CommandError, InvalidUsage
+from .common.options import Json, Queue, Url
+from .common.text import suggest_command
 
 COLUMNS = (
     Column("groups", lambda limit: f"{limit.prefix}*"),

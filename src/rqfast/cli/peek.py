@@ -7,9 +7,9 @@ from typing import Any
 
 from ..messages import StoredMessage
 from ..text import brief, escape_control_characters
-from .console import Column, print_list
-from .database import open_queue
-from .options import Group, Json, Limit, Payload, Queue, Url
+from .common.console import Column, print_list
+from .common.database import open_queue
+from .common.options import Group, Json, Limit, Payload, Queue, Url
 
 COLUMNS = (
     Column("id", lambda message: str(message.seq), right=True),

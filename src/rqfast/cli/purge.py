@@ -9,12 +9,12 @@ import typer
 from ..text import count
 from ..transport.operator_api import OperatorApi
 from ..transport.sync import Transport
-from .console import print_result
-from .database import name_of, open_queue
-from .exit_codes import InvalidUsage
-from .options import Json, Queue, Url, Yes
-from .progress import progress_of
-from .text import all_of, confirm_or_exit, describe_target
+from .common.console import print_result
+from .common.database import name_of, open_queue
+from .common.exit_codes import InvalidUsage
+from .common.options import Json, Queue, Url, Yes
+from .common.progress import progress_of
+from .common.text import all_of, confirm_or_exit, describe_target
 
 
 def purge(

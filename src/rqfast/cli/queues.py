@@ -11,12 +11,12 @@ import typer
 from ..backends.schema_admin import drop_queue, read_schema
 from ..messages import Stats
 from ..text import count, describe_queue
-from .console import Column, print_list, print_result
-from .database import open_queue, resolve_database
-from .exit_codes import InvalidUsage
-from .options import Json, Url, Yes
-from .queue_stats import read_stats
-from .text import confirm_or_exit
+from .common.console import Column, print_list, print_result
+from .common.database import open_queue, resolve_database
+from .common.exit_codes import InvalidUsage
+from .common.options import Json, Url, Yes
+from .common.queue_stats import read_stats
+from .common.text import confirm_or_exit
 
 COUNTS = ("messages", "groups", "ready", "running", "retrying", "dead")
 

@@ -7,11 +7,11 @@ from typing import Annotated
 import typer
 
 from ..transport.operator_api import OperatorApi
-from .console import print_result
-from .database import name_of, open_queue
-from .exit_codes import CommandError
-from .options import Group, Json, Queue, Url
-from .text import describe_target, suggest_command
+from .common.console import print_result
+from .common.database import name_of, open_queue
+from .common.exit_codes import CommandError
+from .common.options import Group, Json, Queue, Url
+from .common.text import describe_target, suggest_command
 
 
 def release(

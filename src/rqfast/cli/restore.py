@@ -7,10 +7,10 @@ from contextlib import ExitStack
 from ..backends.backup import count_tables, read_backup, restore_backup
 from ..text import count
 from .backup import File, Stages, backup_path, clean_up_on_sigterm, describe_unchecked
-from .console import print_error, print_result, redact_url
-from .database import resolve_database
-from .options import Json, Url, Yes
-from .text import confirm_or_exit
+from .common.console import print_error, print_result, redact_url
+from .common.database import resolve_database
+from .common.options import Json, Url, Yes
+from .common.text import confirm_or_exit
 
 
 def restore(file: File, url: Url = None, yes: Yes = False, json: Json = False) -> None:

@@ -7,10 +7,10 @@ from typing import Any
 from ..text import count
 from ..transport.operator_api import OperatorApi
 from ..transport.sync import Transport
-from .console import print_result
-from .database import name_of, open_queue
-from .options import GroupOrAll, Json, Queue, Url
-from .text import describe_target, suggest_command
+from .common.console import print_result
+from .common.database import name_of, open_queue
+from .common.options import GroupOrAll, Json, Queue, Url
+from .common.text import describe_target, suggest_command
 
 
 def resume(group: GroupOrAll = None, url: Url = None, queue: Queue = None, json: Json = False) -> None:

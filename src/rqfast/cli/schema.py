@@ -14,11 +14,11 @@ from ..sql.names import is_shared
 from ..sql.objects import LEGACY_TRIGGERS
 from ..text import count, describe_queue
 from ..transport.connect import connect
-from .console import json_line, print_facts, print_result, print_text, redact_url
-from .database import resolve_database
-from .exit_codes import FAILED
-from .options import Json, Queue, Url
-from .text import suggest_command
+from .common.console import json_line, print_facts, print_result, print_text, redact_url
+from .common.database import resolve_database
+from .common.exit_codes import FAILED
+from .common.options import Json, Queue, Url
+from .common.text import suggest_command
 
 OneQueue: TypeAlias = Annotated[
     str | None,

@@ -20,10 +20,10 @@ from ..soak.processes import Kill
 from ..soak.report import missing_coverage, summary, verdict, write_report
 from ..soak.run import Result, new_queue_name, run
 from ..text import count
-from .console import make_console, print_facts, print_text, redact_url
-from .database import resolve_database, temporary_database
-from .exit_codes import FAILED, INTERRUPTED, OK, USAGE
-from .options import Url, UrlFirst, duration_option
+from .common.console import make_console, print_facts, print_text, redact_url
+from .common.database import resolve_database, temporary_database
+from .common.exit_codes import FAILED, INTERRUPTED, OK, USAGE
+from .common.options import Url, UrlFirst, duration_option
 
 MAX_VIOLATIONS = 12
 LINE_SECONDS = 10.0

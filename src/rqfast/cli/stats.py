@@ -6,9 +6,9 @@ from dataclasses import asdict
 
 from ..observe.metrics import count_by_state
 from ..text import age, count
-from .console import json_line, print_facts
-from .options import Json, Queue, Url
-from .queue_stats import read_stats
+from .common.console import json_line, print_facts
+from .common.options import Json, Queue, Url
+from .common.queue_stats import read_stats
 
 
 def stats(url: Url = None, queue: Queue = None, json: Json = False) -> None:

@@ -12,12 +12,12 @@ from ..errors import RqfastError
 from ..text import count, describe_queue
 from ..verify.report import DISAGREE, OK, UNKNOWN, Report, TableState
 from ..verify.run import verify as run_checks
-from .console import Column, json_line, print_table, print_text, row_of
-from .database import resolve_database
-from .exit_codes import CommandError
-from .options import Json, Url, UrlFirst, duration_option
+from .common.console import Column, json_line, print_table, print_text, row_of
+from .common.database import resolve_database
+from .common.exit_codes import CommandError
+from .common.options import Json, Url, UrlFirst, duration_option
 from .schema import OneQueue
-from .text import describe_error
+from .common.text import describe_error
 
 RESULT_NAMES = {OK: "agree", DISAGREE: "disagree", UNKNOWN: "unknown"}
 NODE_COLUMNS = (

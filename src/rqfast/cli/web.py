@@ -16,11 +16,11 @@ from ..backends.schema_admin import read_schema
 from ..database_url import DatabaseUrl
 from ..errors import ConfigError, RqfastError
 from ..sql.migrations import needs_upgrade
-from .console import print_text
-from .database import resolve_database
-from .exit_codes import InvalidUsage
-from .log import log_to_stderr
-from .options import Queue, Url, UrlFirst
+from .common.console import print_text
+from .common.database import resolve_database
+from .common.exit_codes import InvalidUsage
+from .common.log import log_to_stderr
+from .common.options import Queue, Url, UrlFirst
 
 AUTH_VARIABLE = "RQFAST_WEB_AUTH"
 LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})

@@ -7,9 +7,9 @@ from dataclasses import asdict
 
 from ..text import age, brief, count
 from ..transport.operator_api import OperatorApi, Unserved
-from .console import Column, print_list, print_text
-from .database import open_queue
-from .options import Json, Queue, Url
+from .common.console import Column, print_list, print_text
+from .common.database import open_queue
+from .common.options import Json, Queue, Url
 
 COLUMNS = (
     Column("worker", lambda worker: worker.worker_id, narrow="middle"),

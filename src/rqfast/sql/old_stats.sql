@@ -3,7 +3,7 @@
 -- parameters: now
 
 -- name: counts
--- The columns are those of `_COUNTS` in cli/queue_stats.py.
+-- The columns are those of `_COUNTS` in cli/common/queue_stats.py.
 WITH held AS (
     SELECT group_id, locked_by={PARKED} AS parked FROM {messages} INDEXED BY {m_lock}
     WHERE locked_by IS NOT NULL AND lock_expiry>={look_at}

@@ -1,0 +1,1 @@
+"""The helpers that several commands share. They import no command."""

@@ -1,0 +1,55 @@
+"""Count the messages of a queue without raising the version of its tables, so that older processes keep working."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from functools import partial
+
+from ... import old_forms
+from ...backends.schema_admin import AdminConnection, with_admin_connection
+from ...errors import SchemaError
+from ...messages import Stats
+from ...sql import Statements
+from ...sql.names import check_queue
+from .database import CONNECT_RETRIES, open_queue, resolve_database
+
+# How long counting may take, in seconds.
+TIMEOUT = 60.0
+_COUNTS = (
+    "messages", "ready", "running", "in_work", "retrying", "delayed", "paused", "dead", "groups", "oldest_ready_age",
+    "oldest_running_age", "queue_paused",
+)  # fmt: skip
+
+
+def read_stats(url: str | None, queue: str | None, versions: dict[str, int] | None = None) -> Stats:
+    """Return the statistics of the queue that `open_queue` would open. Pass `versions` if they are known."""
+    where, name = resolve_database(url), check_queue(queue or None) or ""
+    if versions is None:
+        versions = {}
+        with suppress(SchemaError):  # `open_queue` explains what is missing.
+            versions = asyncio.run(with_admin_connection(where, _read_versions, CONNECT_RETRIES))
+    if queue is None and len(versions) == 1 and not old_forms.ENABLED:
+        [name] = versions
+    if versions.get(name) in (1, 2, 3):
+        return asyncio.run(with_admin_connection(where, partial(_count, name, versions[name]), TIMEOUT))
+    with open_queue(url, queue) as transport:
+        return transport.stats()
+
+
+async def _read_versions(database: AdminConnection) -> dict[str, int]:
+    return {row[0]: row[1] for row in await database.read([Statements(None).opening["registry_read"]])}
+
+
+async def _count(queue: str, version: int, database: AdminConnection) -> Stats:
+    statements = Statements(check_queue(queue or None))
+    # SQLite tells its time only from version 3.42 on.
+    now = (await database.read([statements.opening["server_wall"]]))[0][0] or time.time()
+    [row] = await database.read([statements.old_stats["counts"], now])
+    figures = dict(zip(_COUNTS, row, strict=True))
+    figures["queue_paused"] = bool(figures["queue_paused"])
+    if version == 3:
+        [row] = await database.read([statements.old_stats["history_and_workers"], now])
+        figures["history_seconds"], figures["workers"] = row
+    return Stats(**figures)

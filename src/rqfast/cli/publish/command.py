@@ -1,0 +1,255 @@
+"""`rqfast publish`: publish one message, or many from a file or stdin."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import nullcontext
+from json import JSONDecodeError
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+import typer
+
+from ..._core import load_json
+from ...messages import Header, Message
+from ...transport.connect import connect
+from ...transport.sync import Transport
+from ...units import parse_rate
+from .checkpoint import Checkpoint
+from ..common.console import print_result
+from ..common.database import IN_MEMORY, describe_target, open_queue
+from ..common.exit_codes import CommandError, InvalidUsage
+from ..common.options import Create, Json, Queue, Url, duration_option
+from .records import RecordPublisher, check_records, print_checked
+from .reading.messages import MessageFormat, describe_json_error
+from .reading.reader import Format, Reader
+from .reading.records import MAX_RECORD, TOO_LARGE
+from .reading.source import Source
+from .rejects import Rejects
+
+# How long the deduplication ids of --resume are kept, in seconds. A run can be continued within this time.
+RESUME_DEDUP_WINDOW = 86400
+DELIMITER_NAMES = {"tab": "\t", "\\t": "\t", "comma": ",", "semicolon": ";", "pipe": "|", "space": " "}
+STDIN = "-"
+
+
+def publish(
+    group: Annotated[str | None, typer.Argument(help="Group of the message.", metavar="GROUP")] = None,
+    event: Annotated[
+        str | None, typer.Argument(help="Payload as JSON. Use - to read it from stdin.", metavar="PAYLOAD")
+    ] = None,
+    url: Url = None,
+    queue: Queue = None,
+    create: Create = False,
+    file: Annotated[
+        Path | None,
+        typer.Option(
+            help="JSON Lines, a JSON array, CSV, TSV, Parquet or Feather, also gzipped. The default is stdin."
+        ),
+    ] = None,
+    file_format: Annotated[Format | None, typer.Option("--format", help="Format, if it is not recognized.")] = None,
+    encoding: Annotated[
+        str | None, typer.Option(help="Encoding, such as cp1252. UTF-8 and UTF-16 are recognized.", metavar="NAME")
+    ] = None,
+    delimiter: Annotated[
+        str | None, typer.Option(help="Delimiter of CSV: one character, or tab.", metavar="CHAR")
+    ] = None,
+    quoting: Annotated[
+        bool | None,
+        typer.Option("--quoting/--no-quoting", help="Whether quotes enclose cells of CSV and TSV, or are plain text."),
+    ] = None,
+    group_field: Annotated[
+        str | None,
+        typer.Option(
+            help="Each record is only a payload, and this field or column contains its group.", metavar="FIELD"
+        ),
+    ] = None,
+    group_prefix: Annotated[str, typer.Option(help="Put this before the name of each group.", metavar="PREFIX")] = "",
+    key_field: Annotated[
+        str | None, typer.Option(help="This field of the payload contains its key.", metavar="FIELD")
+    ] = None,
+    dedup_field: Annotated[
+        str | None, typer.Option(help="This field of the payload contains its deduplication id.", metavar="FIELD")
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check the input. This needs no database.")] = False,
+    skip: Annotated[int, typer.Option(min=0, help="Number of lines to skip, or of records in other formats.")] = 0,
+    resume: Annotated[
+        Path | None,
+        typer.Option(help="Save the progress in this file, and continue from it next time.", metavar="FILE"),
+    ] = None,
+    rate: Annotated[
+        str | None, typer.Option(help="Maximum messages per second, or a rate such as 100/m.", metavar="N[/TIME]")
+    ] = None,
+    priority: Annotated[int, typer.Option(help="Priority of the group, 0 to 4. Workers can ask for a minimum.")] = 0,
+    rank: Annotated[int, typer.Option(help="Order within the group. Smaller ranks go first.")] = 0,
+    delay: Annotated[float, duration_option(help="Time until the message can be claimed, such as 90 or 5m.")] = 0,
+    header: Annotated[
+        list[str] | None, typer.Option(help="Header of the message. Can be repeated.", metavar="NAME=VALUE")
+    ] = None,
+    dedup_id: Annotated[
+        str | None, typer.Option(help="Deduplication id. A second message with this id is not published.")
+    ] = None,
+    key: Annotated[str | None, typer.Option(help="A name by which `rqfast find` finds the message.")] = None,
+    if_waiting: Annotated[
+        Literal["skip", "replace"] | None,
+        typer.Option(help="If a message with this key waits, publish nothing, or give it the new payload."),
+    ] = None,
+    expires: Annotated[
+        float | None, duration_option(help="Time after which the message becomes a dead letter unless it was claimed.")
+    ] = None,
+    json: Json = False,
+    compress: Annotated[
+        bool, typer.Option("--compress", help="Store large payloads compressed. Upgrade the workers first.")
+    ] = False,
+    reject: Annotated[
+        Path | None,
+        typer.Option(help="Write bad records to this file, with their line and cause, and continue.", metavar="FILE"),
+    ] = None,
+) -> None:
+    """Publish one message and print its id. Without GROUP, publish one message per record of --file or stdin.
+
+    A record is an object such as {"group_id": "customer-7", "event": {"total": 3}}. It can also have priority, rank,
+    delay, headers, dedup_id, key, if_waiting and expires. With --group-field, a record is only the payload. CSV,
+    Parquet and Feather need --group-field. The cells of CSV stay text.
+
+    Within a group, messages with a smaller rank go first. The first message of a group sets the priority of the whole
+    group. It orders the groups that wait for a limit, and workers can claim only groups of a minimum priority.
+
+    If the command is interrupted, it prints how to continue. With --resume FILE, run the same command again, even
+    after a crash. No line is published twice if you continue within a day, except lines with if_waiting. The input may
+    grow in the meantime. It is refused if lines that were published have changed. While the command reads a pipe, it
+    waits through an outage of the database.
+    """
+    options: dict[str, Any] = {
+        "priority": priority,
+        "rank": rank,
+        "delay": delay,
+        "headers": _headers(header),
+        "expires": expires,
+        "if_waiting": if_waiting,
+    }
+    _check_encoding(encoding)
+    if group is not None:
+        if skip or any(
+            one is not None
+            for one in (file, file_format, delimiter, quoting, group_field, key_field, dedup_field, resume, reject)
+        ):
+            raise InvalidUsage("GROUP publishes a single message; omit it to publish lines")
+        if if_waiting is not None and key is None:
+            raise InvalidUsage("--if-waiting needs --key")
+        payload = _payload(event, encoding)
+        with _open(url, queue, create, dry_run, compress) as transport:
+            seq = transport.publish(group and group_prefix + group, payload, dedup_id=dedup_id, key=key, **options)
+        if dry_run:
+            print_checked(json, 1)
+        else:
+            print_result(json, {"seq": seq}, str(seq))
+        return
+    _check_record_options(key, key_field, dedup_id, dedup_field, if_waiting)
+    if resume is not None and skip:
+        raise InvalidUsage("--resume already knows which lines to skip; omit --skip")
+    if file is None and sys.stdin.isatty():
+        raise InvalidUsage("nothing to publish: pass GROUP and PAYLOAD, use --file, or pipe lines to stdin")
+    max_rate = None if rate is None else _per_second(rate)
+    if delimiter is not None:
+        delimiter = _delimiter(delimiter, file_format)
+    if quoting is not None and file_format not in (None, "csv", "tsv"):
+        raise InvalidUsage(f"--quoting and --no-quoting are for CSV; omit them with --format {file_format}")
+    defaults = {name: value for name, value in options.items() if value != Message.__dataclass_fields__[name].default}
+    with (
+        Source(None if str(file) == STDIN else file, encoding) as source,
+        nullcontext() if reject is None else Rejects(reject, (file, resume, Path(url or ""))) as rejects,
+    ):
+        reader = Reader(source, file_format, delimiter, group_field, quoting, key_field, dedup_field, skip)
+        checkpoint = Checkpoint.load(resume, source.name)
+        checkpoint.lines, checkpoint.is_read_only = checkpoint.lines or skip, dry_run
+        run = None if resume is None else checkpoint.run
+        message_format = MessageFormat(reader, group_prefix, defaults, run)
+        window = {} if resume is None else {"dedup_window": RESUME_DEDUP_WINDOW}
+        with _open(url, queue, create, dry_run, compress, **window) as transport:
+            if dry_run:
+                print_checked(json, check_records(transport, reader, message_format, checkpoint, rejects), rejects)
+            else:
+                checkpoint.check_target(describe_target(url, transport))
+                RecordPublisher(transport, reader, message_format, checkpoint, max_rate, rejects).run(json)
+
+
+def _open(
+    url: str | None, queue: str | None, create: bool, dry_run: bool, compress: bool, **options: Any
+) -> Transport[Any]:
+    if dry_run:
+        return connect(IN_MEMORY, compress=compress)
+    return open_queue(url, queue, create=create, compress=compress, **options)
+
+
+def _check_record_options(
+    key: str | None, key_field: str | None, dedup_id: str | None, dedup_field: str | None, if_waiting: str | None
+) -> None:
+    if key is not None:
+        raise InvalidUsage("--key is for a single message; for lines use --key-field")
+    if dedup_id is not None:
+        raise InvalidUsage("--dedup-id is for a single message; for lines use --dedup-field")
+    if if_waiting is not None and key_field is None:
+        raise InvalidUsage("--if-waiting is for a single message, or needs --key-field")
+    if if_waiting is not None and dedup_field is not None:
+        raise InvalidUsage("pass either --if-waiting or --dedup-field, not both")
+
+
+def _check_encoding(name: str | None) -> None:
+    try:
+        "a".encode(name or "utf-8")
+    except (LookupError, ValueError):
+        raise InvalidUsage(f"--encoding must be a name such as utf-8, utf-16 or cp1252, got {name}") from None
+
+
+def _delimiter(text: str, file_format: Format | None) -> str:
+    if file_format not in (None, "csv", "tsv"):
+        raise InvalidUsage(f"--delimiter is for CSV; omit it with --format {file_format}")
+    delimiter = DELIMITER_NAMES.get(text.lower(), text)
+    if len(delimiter) != 1 or delimiter in '"\r\n':
+        raise InvalidUsage(f"--delimiter must be tab, or one character other than a quote or a line end, got {text!r}")
+    return delimiter
+
+
+def _per_second(text: str) -> float:
+    try:
+        messages, seconds = parse_rate(text) if "/" in text else (float(text), 1.0)
+    except ValueError:
+        raise typer.BadParameter("must be a number; a rate such as 100/m also works", param_hint="'--rate'") from None
+    if not messages >= 0.01:
+        raise typer.BadParameter("must be at least 0.01", param_hint="'--rate'")
+    return messages / seconds
+
+
+def _payload(text: str | None, encoding: str | None) -> bytes:
+    """Return the payload as it was given, after a check that it is JSON."""
+    if text is None:
+        raise InvalidUsage("PAYLOAD is missing after GROUP")
+    raw = _read_stdin(encoding) if text == STDIN else text.encode(errors="surrogateescape")
+    try:
+        load_json(raw)
+    except ValueError as error:
+        cause = "a text needs double quotes inside, as in '\"hello\"'"
+        if isinstance(error, JSONDecodeError) and raw.lstrip().startswith((b"{", b"[", b'"', b"NaN")):
+            cause = describe_json_error(error, raw, 1)
+        raise InvalidUsage(f"the payload must be JSON; {cause}") from None
+    return raw.strip()
+
+
+def _read_stdin(encoding: str | None) -> bytes:
+    data = bytearray()
+    for block in Source(None, encoding).blocks():
+        data += block
+        if len(data) > MAX_RECORD:
+            raise CommandError(f"{TOO_LARGE}; to publish many, omit GROUP")
+    return bytes(data)
+
+
+def _headers(options: list[str] | None) -> dict[str, Header] | None:
+    headers: dict[str, Header] = {}
+    for option in options or ():
+        name, equals, value = option.partition("=")
+        if not equals or not name:
+            raise InvalidUsage(f"--header must be NAME=VALUE, got {option}")
+        headers[name] = value
+    return headers or None

@@ -1,0 +1,186 @@
+"""Turn records into messages."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from orjson import Fragment
+
+from ...._core import JsonText, dump_json, json_numbers, load_json
+from ....errors import InvalidMessage
+from ....messages import Message, PublishItem
+from ....tables.ids import id_text
+from ....text import listed
+from ....units import parse_duration
+from ...common.console import print_error
+from .json_records import WRAPPED
+from .reader import Reader
+from .records import WRONG_ENCODING, Record, is_damaged, spellings
+
+FIELDS = Message.__dataclass_fields__.keys()
+# A whole number that was written as a float, such as 7.0 or 1.23457E+11.
+FLOAT_ID = re.compile(r"(-?\d+)\.0+|\d\.\d+[eE]\+\d+")
+# Common mistakes, by the text at which the parser stops.
+MISTAKES = {
+    r"(?i)-?(nan|inf)": "JSON has no NaN or Infinity, so write null",
+    r"//|/\*|#": "JSON has no comments",
+    "['\u201c\u201d]": "JSON needs straight double quotes",
+    "```": "JSON has no Markdown fences",
+    r"True|False|None": "JSON needs true, false and null",
+}
+
+
+@dataclass(slots=True)
+class MessageFormat:
+    """How a record becomes a message.
+
+    Attributes:
+        reader: Where the records come from. With its `group_field`, a record is only a payload, else a whole message.
+        group_prefix: Goes before the name of each group.
+        defaults: Arguments of the message that the record does not have.
+        run: Together with the number of the record, the deduplication id of a message that has none. Messages with
+            if_waiting cannot have one.
+    """
+
+    reader: Reader
+    group_prefix: str
+    defaults: Mapping[str, Any]
+    run: str | None
+    _spelled: dict[str, str] = field(default_factory=dict, init=False)
+    _warned: set[str] = field(default_factory=set, init=False)
+
+    def messages(self, records: Iterable[Record]) -> Iterator[PublishItem]:
+        """Yield the message of each record. One without options is a tuple, which is published fastest.
+
+        Raises:
+            InvalidMessage: A record is not a message. `item` is its position.
+        """
+        group_field, prefix, is_csv = self.reader.group_field, self.group_prefix, self.reader.is_csv
+        is_plain = not self.defaults and self.reader.fields in ([], [group_field]) and self.run is None
+        for position, (number, text, line, known) in enumerate(records):
+            try:
+                if type(known) is str:
+                    raise ValueError(known)
+                if group_field is None:
+                    group, payload, event, options = _whole_message(text, load_json(text))
+                else:
+                    payload, event, options = known or load_json(text), JsonText(text), None
+                    group = known[0] if known else payload.get(group_field) if type(payload) is dict else None
+                    if type(group) is not str or not group or (is_csv and (group != group.strip() or "." in group)):
+                        group = self._id(payload, group_field)
+                if prefix and group and isinstance(group, str):
+                    group = prefix + group
+                if is_plain and not options:
+                    yield group, event
+                else:
+                    yield Message(group, event, **self._options(number, payload, options or {}))
+            except json.JSONDecodeError as error:
+                cause = f"invalid JSON: {describe_json_error(error, text, line)}"
+                if 0 < len(error.doc) <= error.pos or "after document" in error.msg:
+                    cause += "; if the file does not have one record per line, pass --format json"
+                raise InvalidMessage(cause, "event", position) from None
+            except ValueError as error:
+                raise InvalidMessage(str(error), "event", position) from None
+
+    def _options(self, number: int, payload: Any, own: dict[str, Any]) -> dict[str, Any]:
+        options = {**self.defaults, **own}
+        if self.reader.key_field is not None:
+            options["key"] = self._id(payload, self.reader.key_field, may_be_empty=True) or None
+        if self.reader.dedup_field is not None:
+            options["dedup_id"] = self._id(payload, self.reader.dedup_field)
+        elif self.run is not None and options.get("dedup_id") is None and options.get("if_waiting") is None:
+            options["dedup_id"] = f"{self.run}:{number}"
+        return options
+
+    def _id(self, payload: Any, name: str, may_be_empty: bool = False) -> str:
+        """Return the value of a field that is used as an id."""
+        if type(payload) is tuple:
+            value = payload[0 if name == self.reader.group_field else self.reader.fields.index(name)]
+        elif type(payload) is dict:
+            value = payload[name if name in payload else self._spelling(payload, name)]
+        else:
+            raise ValueError(f"the payload must be an object with the field {name!r}, got {type(payload).__name__}")
+        if type(value) is str and self.reader.is_csv:
+            value = value.strip()  # A stray space in a cell must not put a customer into a second group.
+            self._warn_of_float(name, value)
+        try:
+            text = id_text(value)
+        except ValueError as error:
+            raise ValueError(f"{_needs(name)}, got {error}") from None
+        if text is None and not may_be_empty:
+            raise ValueError(f"{_needs(name)}, got an empty value")
+        return text or ""
+
+    def _warn_of_float(self, name: str, cell: str) -> None:
+        if "." in cell and name not in self._warned and (found := FLOAT_ID.fullmatch(cell)):
+            self._warned.add(name)
+            other = f"another id than {found[1]}" if found[1] else "an id that may have lost digits"
+            print_error(
+                f"the column {name!r} has the cell {cell[:50]}, which is {other}, because cells stay text. pandas "
+                "writes ids like that if their column has a gap, and spreadsheets can too. Export it as integers"
+            )
+
+    def _spelling(self, payload: dict[str, Any], name: str) -> str:
+        if self._spelled.get(name) not in payload:
+            found = spellings(name, payload)
+            if len(found) > 1:
+                raise ValueError(f"the field {name!r} can be {' or '.join(found)}; pass its exact name")
+            if not found:
+                raise ValueError(f"{_needs(name)}; its fields are {listed(payload) or 'none'}{_wrapped(payload)}")
+            self._spelled[name] = found[0]
+        return self._spelled[name]
+
+
+def describe_json_error(error: json.JSONDecodeError, text: bytes, line: int) -> str:
+    """Return why a text that begins in this line is not JSON."""
+    if is_damaged(text):
+        return WRONG_ENCODING
+    found = error.doc[error.pos : error.pos + 8]
+    cause = next((cause for pattern, cause in MISTAKES.items() if re.match(pattern, found)), error.msg)
+    if "depth" in cause or "recursion" in cause:
+        return "the record is nested too deeply"
+    place = f"line {line + error.lineno - 1}" if error.lineno > 1 else "the record"
+    return f"{cause} at column {error.colno} of {place}"
+
+
+def _needs(name: str) -> str:
+    return f"the payload must have a text or a whole number in the field {name!r}"
+
+
+def _wrapped(value: Any) -> str:
+    """Return advice if the value may be an envelope around the records."""
+    items = value.values() if isinstance(value, dict) else ()
+    return f"; {WRAPPED}" if any(isinstance(one, list) and one and isinstance(one[0], dict) for one in items) else ""
+
+
+def _whole_message(text: bytes, value: Any) -> tuple[Any, Any, JsonText, dict[str, Any] | None]:
+    """Return the group, the payload, the payload with the digits of the text, and the options."""
+    if type(value) is not dict or "group_id" not in value or "event" not in value:
+        raise ValueError(
+            f'a line must be an object with "group_id" and "event", unless --group-field is used{_wrapped(value)}'
+        )
+    has_options = len(value) > 2
+    try:
+        event = dump_json(value["event"])
+        if json_numbers(dump_json(value) if has_options else event) != json_numbers(text):
+            event = dump_json(json.loads(text, parse_float=Fragment, parse_int=Fragment)["event"])
+    except (TypeError, RecursionError):
+        raise ValueError("the event is nested too deeply") from None
+    if has_options:
+        _check_options(value)
+    return value.pop("group_id"), value.pop("event"), JsonText(event), value
+
+
+def _check_options(value: dict[str, Any]) -> None:
+    if unknown := value.keys() - FIELDS:
+        raise ValueError(f"unknown field {listed(sorted(unknown))}; a message can have {', '.join(FIELDS)}")
+    for name in ("delay", "expires"):
+        if isinstance(value.get(name), str):
+            try:
+                value[name] = parse_duration(value[name])
+            except ValueError as error:
+                raise ValueError(f"{name} {error}") from None

@@ -1,0 +1,263 @@
+"""Publish the records of an input in chunks, save the progress, and report the result."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, islice
+from typing import Any
+
+from ..._core import RowStream
+from ...errors import InvalidMessage, PublishIncomplete
+from ...messages import PublishItem
+from ...text import count
+from ...text import rate as per_second
+from ...transport.sync import Transport
+from .checkpoint import Checkpoint
+from ..common.console import json_line, print_error, print_result, print_text
+from ..common.exit_codes import INTERRUPTED, CommandError, code_of
+from ..common.progress import Bar
+from .reading.messages import MessageFormat
+from .reading.reader import Reader
+from .reading.records import Chunk, InvalidRecord, Record
+from .reading.source import CorruptInput
+from .rejects import Rejects
+from ..common.terminal import DeferredInterrupts
+
+MAX_CHUNK = 20_000
+# One `publish_many` takes this many chunks of a file, so that the database works while the next one is read.
+CHUNKS_PER_CALL = 4
+
+
+def check_records(
+    transport: Transport[Any],
+    reader: Reader,
+    message_format: MessageFormat,
+    checkpoint: Checkpoint,
+    rejects: Rejects | None,
+) -> int:
+    """Check the records as publishing would, and return the number of the good ones."""
+    checked = 0
+    with Bar("Checking", reader.source.size) as bar:
+        for _, records in checkpoint.remaining(reader, MAX_CHUNK):
+            for record, outcome in _checked(transport, message_format, records):
+                if not isinstance(outcome, InvalidMessage):
+                    checked += 1
+                elif rejects is None:
+                    raise CommandError(_with_place(outcome, record, reader)) from outcome
+                else:
+                    rejects.add(record, _cause(outcome))
+            bar.show(checked, reader.position)
+    return checked
+
+
+def _checked(
+    transport: Transport[Any], message_format: MessageFormat, records: Sequence[Record]
+) -> Iterator[tuple[Record, PublishItem | InvalidMessage]]:
+    """Yield each record with its message, or with the error that publishing it would raise."""
+    messages = message_format.messages(rest := iter(records))
+    for record in records:
+        try:
+            item = next(messages)
+            transport._operations.item(item, 0)
+        except InvalidMessage as error:
+            messages = message_format.messages(rest)
+            yield record, error
+        else:
+            yield record, item
+
+
+def print_checked(json: bool, checked: int, rejects: Rejects | None = None) -> None:
+    """Print the result of a dry run."""
+    text = f"Checked {count(checked, 'message')}. Nothing was published.{_rejected(rejects)}"
+    print_result(json, {"published": 0, "checked": checked, "dry_run": True} | _rejected_json(rejects), text)
+
+
+def _rejected(rejects: Rejects | None) -> str:
+    return f" Rejected {count(rejects.count, 'record')}; see {rejects.path}." if rejects and rejects.count else ""
+
+
+def _rejected_json(rejects: Rejects | None) -> dict[str, int]:
+    return {} if rejects is None else {"rejected": rejects.count}
+
+
+class RecordPublisher:
+    """Publishes records in chunks and saves the progress."""
+
+    def __init__(
+        self,
+        transport: Transport[Any],
+        reader: Reader,
+        message_format: MessageFormat,
+        checkpoint: Checkpoint,
+        max_rate: float | None,
+        rejects: Rejects | None,
+    ) -> None:
+        self._transport = transport
+        self._reader = reader
+        self._format = message_format
+        self._checkpoint = checkpoint
+        self._max_rate = max_rate
+        self._rejects = rejects
+        # The last record, if it was rejected. The progress does not pass it yet.
+        self._held: list[Record] = []
+        self._has_signal = False
+        self._stream: RowStream | None = None
+        self._published = self._duplicates = 0
+        self._started = time.monotonic()
+        self._interrupts = DeferredInterrupts(self._stop_waiting)
+
+    def _stop_waiting(self) -> None:
+        self._has_signal = True
+        if self._stream is not None and self._stream.timeout == math.inf:
+            self._stream.timeout = 0.0
+
+    def run(self, json: bool) -> None:
+        interrupted = False
+        with Bar("Publishing", self._reader.source.size) as bar, self._interrupts:
+            try:
+                self._publish_all(bar)
+            except KeyboardInterrupt:
+                interrupted = True
+        seconds, done = time.monotonic() - self._started, self._published
+        if json:
+            result = {
+                "published": done,
+                "duplicates": self._duplicates,
+                "lines": self._checkpoint.lines,
+                "seconds": round(seconds, 3),
+            }
+            json_line(result | _rejected_json(self._rejects) | ({"interrupted": True} if interrupted else {}))
+        elif not interrupted:
+            speed = f" in {seconds:,.1f} s ({per_second(done, seconds)})" if done else ""
+            duplicates = f" Found {count(self._duplicates, 'duplicate')}." if self._duplicates else ""
+            print_text(f"Published {count(done, 'message')}{speed}.{duplicates}{_rejected(self._rejects)}")
+        if interrupted:
+            maybe = (
+                ", and some of the next ones may be too" if self._stream is not None and self._stream.unknown else ""
+            )
+            print_error(self._with_status("interrupted", maybe))
+            raise KeyboardInterrupt
+
+    def _publish_all(self, bar: Bar) -> None:
+        most = MAX_CHUNK if self._max_rate is None else max(1, int(min(MAX_CHUNK, self._max_rate / 4)))
+        next_at = 0.0
+        chunks = self._checkpoint.remaining(self._reader, most)
+        # The next chunk of a pipe may never come.
+        more = CHUNKS_PER_CALL - 1 if self._reader.source.size and self._max_rate is None else 0
+        try:
+            for last, records in chunks:
+                if self._max_rate is not None and records:
+                    time.sleep(max(0.0, next_at - time.monotonic()))
+                    next_at = time.monotonic() + len(records) / self._max_rate
+                with self._interrupts.uninterrupted():
+                    self._publish(chain([(last, records)], islice(chunks, more)))
+                bar.show(self._published, self._reader.position)
+        except CorruptInput as error:
+            raise CommandError(self._with_status(str(error), advice="get the complete file and ")) from error
+        except InvalidRecord as error:
+            raise CommandError(self._with_status(str(error), advice="fix that and ")) from error
+        if self._held and self._reader.source.is_cut and self._reader.unit == "line":
+            # A program may still be writing this line of its log. The next run reads it again.
+            self._checkpoint.on_line_fixed()
+        elif self._held:
+            self._checkpoint.save(self._held[0][0], self._held)
+
+    def _publish(self, chunks: Iterable[Chunk]) -> None:
+        """Publish some chunks while they are read, and save the progress."""
+        records, self._held = self._held, []
+        # The records that have become messages.
+        sent = records if self._rejects is None else []
+        last, feed = self._checkpoint.lines, self._transport._row_feed()
+        stream = self._stream = feed.stream
+        # A pipe cannot be read again, so its lines wait for the database until a signal comes.
+        if self._reader.source.is_pipe and not self._has_signal:
+            stream.timeout = math.inf
+
+        def read() -> Iterator[list[Record]]:
+            nonlocal last
+            for last, part in chunks:
+                records.extend(part)
+                self._checkpoint.before_sending(last, records)
+                yield part
+
+        if self._rejects is None:
+            messages = self._format.messages(chain.from_iterable(read()))
+        else:
+            messages = self._good(read(), sent, self._rejects)
+        try:
+            self._transport._publish_rows(feed, messages)
+        except BaseException as error:
+            end = sent[feed.stored - 1][0] if feed.stored else self._checkpoint.lines
+            self._save(stream, end, [record for record in records if record[0] <= end])
+            if not isinstance(error, PublishIncomplete):
+                raise
+            if isinstance(error.__cause__, CorruptInput | InvalidRecord) and feed.stored == len(sent):
+                raise error.__cause__ from None
+            raise self._describe(error, sent) from error
+        if records and records[-1:] != sent[-1:]:
+            self._held = [records.pop()]
+            last = self._held[0][0] - 1
+        self._save(stream, last, records)
+
+    def _good(self, parts: Iterable[list[Record]], sent: list[Record], rejects: Rejects) -> Iterator[PublishItem]:
+        """Yield the messages of the good records, and add these to `sent`. Set the others aside."""
+        for records in parts:
+            for record, outcome in _checked(self._transport, self._format, records):
+                if isinstance(outcome, InvalidMessage):
+                    rejects.add(record, _cause(outcome))
+                else:
+                    sent.append(record)
+                    yield outcome
+
+    def _save(self, stream: RowStream, last: int, done: Sequence[Record]) -> None:
+        self._published += len(stream.seqs) - stream.duplicates
+        self._duplicates += stream.duplicates
+        if self._rejects is not None:
+            self._rejects.save()
+        self._checkpoint.save(last, done)
+
+    def _describe(self, error: PublishIncomplete, records: Sequence[Record]) -> CommandError:
+        cause = error.__cause__
+        text, maybe = str(cause), ""
+        if isinstance(cause, InvalidMessage) and cause.item is not None:
+            text = _with_place(cause, records[cause.item], self._reader)
+            if cause.item == error.index:
+                self._checkpoint.on_line_fixed()
+                # If the very first record is bad, an option is more likely to be wrong.
+                hint = " (--reject FILE sets bad records aside)" if self._checkpoint.lines and not self._rejects else ""
+                return CommandError(self._with_status(text + hint, advice=f"fix the {self._reader.unit} and "))
+        if error.unknown:
+            maybe = f", and some of the next {count(error.unknown, 'message')} may be too"
+            if self._checkpoint.file is not None:
+                maybe += " (--resume does not publish them twice)"
+        return CommandError(self._with_status(text, maybe), INTERRUPTED if self._has_signal else code_of(error))
+
+    def _with_status(self, text: str, maybe: str = "", advice: str = "") -> str:
+        """Add to a text what was published, and how to continue."""
+        done = count(self._published, "message was", "messages were") if self._published else "nothing was"
+        duplicates = f" (not counting {count(self._duplicates, 'duplicate')})" if self._duplicates else ""
+        if self._rejects is not None and self._rejects.count:
+            maybe += f"; {count(self._rejects.count, 'record is', 'records are')} in {self._rejects.path}"
+        lines = self._checkpoint.lines
+        how = f"continue with --skip {lines}" if lines else "start again"
+        if self._checkpoint.file is not None:
+            same = " with the same input from its start" if self._reader.source.is_pipe else ""
+            how = f"run the same command again{same} to continue"
+        elif lines and self._reader.source.is_pipe:
+            # The next run may get new lines, which --skip would drop.
+            how = f"continue with the input after {self._reader.unit} {lines}"
+        return f"{text}; {done} published{duplicates}{maybe}; {advice}{how}"
+
+
+def _with_place(error: InvalidMessage, record: Record, reader: Reader) -> str:
+    """Return the error with its place in the input."""
+    number, _, line, _ = record
+    place = f"line {line}, record {number}" if reader.unit == "record" else f"{reader.unit} {line}"
+    return f"{place}: {_cause(error)}"
+
+
+def _cause(error: InvalidMessage) -> str:
+    """Return the text of an error without its position in the chunk."""
+    return str(error).removeprefix(f"item {error.item}: ")
