@@ -15,7 +15,7 @@ from ..soak.run import Result, new_queue_name
 from .common.console import print_facts, print_text, redact_url
 from .common.database import resolve_database
 from .common.exit_codes import FAILED, OK
-from .soak import SoakProgress, run_plan, violations
+from .common.soak_run import SoakProgress, run_plan, violations
 
 
 class DemoProgress(SoakProgress):

@@ -12,8 +12,8 @@ from ..text import brief, escape_control_characters
 from .common.console import Column
 from .common.database import open_queue
 from .common.exit_codes import FAILED, InvalidUsage
+from .common.messages import print_messages
 from .common.options import Json, Limit, Payload, Queue, Url
-from .peek import print_messages
 
 COLUMNS = (
     Column("id", lambda message: str(message.seq), right=True),

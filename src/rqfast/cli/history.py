@@ -12,8 +12,8 @@ from ..units import parse_duration
 from .common.console import Column, print_result
 from .common.database import name_of, open_queue
 from .common.exit_codes import InvalidUsage
+from .common.messages import print_messages
 from .common.options import GroupOrAll, Json, Limit, Payload, Queue, Url, Yes
-from .peek import print_messages
 from .common.text import confirm_or_exit
 
 COLUMNS = (

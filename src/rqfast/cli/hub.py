@@ -4,15 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
-import shutil
 import signal
-import socket
-import subprocess
-import tempfile
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -21,26 +13,24 @@ from ..backends.base import Backend
 from ..backends.hub.address import HUB_VARIABLE, hub_path
 from ..backends.hub.client import read_status
 from ..backends.schema_admin import read_schema
-from ..database_url import URL_VARIABLE, parse_database_url
-from ..errors import ConfigError, RqfastError
+from ..database_url import parse_database_url
+from ..errors import RqfastError
 from ..sql.names import harel_prefix
-from ..text import count
 from ..transport.connect import make_backend
 from .common.console import json_line, print_text
 from .common.database import resolve_database
 from .common.exit_codes import FAILED, CommandError
+from .common.hub_status import describe
 from .common.log import Level, log_to_stderr
 from .common.metrics import MetricsPort, serve_metrics
 from .common.options import Json, Url, UrlFirst
-from .common.supervised import Parent, rqfast_command
+from .common.supervised import Parent
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
 
 log = logging.getLogger("rqfast")
 
-# How long `rqfast work` waits for its hub. Without it, the workers use the database.
-START_SECONDS = 5.0
 
 Listen = Annotated[
     str, typer.Option("--listen", envvar=HUB_VARIABLE, help="Socket: unix:/run/rqfast/hub.sock.", metavar="ADDRESS")
@@ -84,46 +74,6 @@ def _check(path: str, json: bool) -> None:
         json_line(status)
     else:
         print_text(describe(status))
-
-
-@contextmanager
-def hub_for_processes(url: str | None, processes: int, log_level: Level) -> Iterator[str | None]:
-    """Run a hub for the processes of a worker, and yield its address.
-
-    There is none for a single process, without `url`, if RQFAST_HUB names one, and on systems without Unix sockets.
-    """
-    if processes == 1 or not url or HUB_VARIABLE in os.environ or not hasattr(socket, "AF_UNIX"):
-        yield None
-        return
-    folder = tempfile.mkdtemp(prefix="rqfast-")
-    address = f"unix:{folder}/hub.sock"
-    environment = os.environ | {URL_VARIABLE: url}
-    command = [*rqfast_command(), "hub", "--listen", address, "--log-level", log_level, "--supervised"]
-    process = subprocess.Popen(command, stdin=subprocess.PIPE, env=environment, start_new_session=True)
-    try:
-        end = time.monotonic() + START_SECONDS
-        while process.poll() is None and not os.path.exists(f"{folder}/hub.sock") and time.monotonic() < end:
-            time.sleep(0.02)
-        yield address
-    finally:
-        process.terminate()
-        process.wait()
-        shutil.rmtree(folder, ignore_errors=True)
-
-
-def hub_state() -> str:
-    """Describe the hub that RQFAST_HUB names. Return "" if there is none."""
-    try:
-        address = os.environ.get(HUB_VARIABLE)
-        return describe(read_status(hub_path(address))) if address else ""
-    except (OSError, ConfigError) as error:
-        return f"The hub does not answer: {error}"
-
-
-def describe(status: dict[str, int]) -> str:
-    """Return the state of a hub as a sentence."""
-    share = status["requests"] / max(1, status["transactions"])
-    return f"The hub has {count(status['clients'], 'client')}. Its transactions had {share:.1f} requests on average."
 
 
 async def _serve(path: str, url: str, group: str | None, metrics_port: int | None) -> None:

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 from ..backends.backup import count_tables, read_backup, restore_backup
 from ..text import count
-from .backup import File, Stages, backup_path, clean_up_on_sigterm, describe_unchecked
+from .common.backup_file import File, Stages, backup_path, clean_up_on_sigterm, describe_unchecked
 from .common.console import print_error, print_result, redact_url
 from .common.database import resolve_database
 from .common.options import Json, Url, Yes

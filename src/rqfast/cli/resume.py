@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ..text import count
-from ..transport.operator_api import OperatorApi
-from ..transport.sync import Transport
 from .common.console import print_result
 from .common.database import name_of, open_queue
 from .common.options import GroupOrAll, Json, Queue, Url
+from .common.pauses import resume_target
 from .common.text import describe_target, suggest_command
 
 
@@ -28,13 +25,3 @@ def resume(group: GroupOrAll = None, url: Url = None, queue: Queue = None, json:
         command = suggest_command(queue, "groups", "--state", "paused")
         text += f"\n{count(still_paused, 'group is', 'groups are')} still paused. To list: {command}"
     print_result(json, {"resumed": group, "queue": queue or ""}, text)
-
-
-def resume_target(transport: Transport[Any], group: str | None, target: str) -> str:
-    """Resume a group, or the whole queue if `group` is None. Return the result for people, who know it as `target`."""
-    if group is None:
-        was_paused = transport.stats().queue_paused
-    else:
-        was_paused = (info := OperatorApi(transport).group(group)) is not None and info.state == "paused"
-    transport.resume(group)
-    return f"Resumed {target}." if was_paused else f"Nothing to do: {target} was not paused."

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import asdict
-from typing import Annotated, TypeAlias
 
 import typer
 
@@ -17,15 +16,8 @@ from ..transport.connect import connect
 from .common.console import json_line, print_facts, print_result, print_text, redact_url
 from .common.database import resolve_database
 from .common.exit_codes import FAILED
-from .common.options import Json, Queue, Url
+from .common.options import Json, OneQueue, Queue, Url
 from .common.text import suggest_command
-
-OneQueue: TypeAlias = Annotated[
-    str | None,
-    typer.Option(
-        "--queue", "-q", help="Only this queue. Use '' for the default queue. Omit it for all queues.", metavar="NAME"
-    ),
-]
 
 schema = typer.Typer(name="schema", help="Show, check or upgrade the tables of a database.", no_args_is_help=True)
 

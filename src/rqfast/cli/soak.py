@@ -1,74 +1,27 @@
-"""`rqfast soak`: shows the progress and the result of a soak. `rqfast demo` uses the same functions."""
+"""`rqfast soak`: shows the progress and the result of a soak."""
 
 from __future__ import annotations
 
 import secrets
-import shutil
 import tempfile
-import time
-from collections.abc import Callable
-from contextlib import closing, nullcontext
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Annotated
 
 import typer
-from rich.console import Console
-from rich.progress import BarColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
 
 from ..soak.plan import MAX_PROCESSES, Plan
-from ..soak.processes import Kill
 from ..soak.report import missing_coverage, summary, verdict, write_report
-from ..soak.run import Result, new_queue_name, run
+from ..soak.run import Result, new_queue_name
 from ..text import count
-from .common.console import make_console, print_facts, print_text, redact_url
+from .common.console import print_facts, print_text, redact_url
 from .common.database import resolve_database, temporary_database
-from .common.exit_codes import FAILED, INTERRUPTED, OK, USAGE
+from .common.exit_codes import FAILED, OK, USAGE
 from .common.options import Url, UrlFirst, duration_option
+from .common.soak_run import SoakProgress, run_plan, violations
 
-MAX_VIOLATIONS = 12
-LINE_SECONDS = 10.0
 # What a run must cover in each minute.
 MESSAGES, TAKEN_OVER, KILLS = 3000, 3, 3
-
-
-class SoakProgress:
-    """Shows the progress of a run: bars on a terminal, otherwise a line for each phase and every ten seconds."""
-
-    def __init__(self) -> None:
-        self.console: Console = make_console()
-        self._bars = Progress(
-            TextColumn("{task.description}", markup=False),
-            BarColumn(),
-            TimeElapsedColumn(),
-            TextColumn("{task.fields[note]}", markup=False),
-            console=self.console,
-            disable=not self.console.is_terminal,
-        )
-        self._bar = TaskID(0)
-        self._kills = 0
-        self._next_line = 0.0
-
-    def begin(self, phase: str, total: float | None = None) -> None:
-        self._bar = self._bars.add_task(phase, total=total, note="")
-        self._next_line = time.monotonic() + LINE_SECONDS
-        if self._bars.disable:
-            print_text(phase, self.console)
-        else:
-            self._bars.start()
-
-    def update(self, completed: float, published: int, done: int) -> None:
-        note = f"{published:,} published, {done:,} acknowledged, {self._kills:,} killed"
-        self._bars.update(self._bar, completed=completed, note=note)
-        if self._bars.disable and time.monotonic() >= self._next_line:
-            self._next_line += LINE_SECONDS
-            print_text(f"  {note}", self.console)
-
-    def killed(self, kill: Kill) -> None:
-        self._kills += 1
-
-    def close(self) -> None:
-        if not self._bars.disable:  # Some versions of rich would print an empty line.
-            self._bars.stop()
 
 
 def soak(
@@ -160,29 +113,6 @@ def soak(
         run_plan(plan, progress, lambda result: show_result(result, needs, report), keep=keep)
 
 
-def run_plan(plan: Plan, progress: SoakProgress, show: Callable[[Result], int], *, keep: bool = False) -> None:
-    """Run a soak or the demo, and exit with the status that `show` returns.
-
-    The journals are deleted if the run passed or was interrupted, and `keep` is not set.
-    """
-    keep_journals = True
-    try:
-        with closing(progress):
-            result = run(plan, progress)
-        keep_journals = keep or not result.passed
-        status = show(result)
-    except KeyboardInterrupt:
-        keep_journals = keep
-        print_text("Interrupted. All processes were stopped.")
-        raise typer.Exit(INTERRUPTED) from None
-    finally:
-        if keep_journals and any(plan.folder.iterdir()):
-            print_text(f"The journals of the processes are in {plan.folder}")
-        else:
-            shutil.rmtree(plan.folder, ignore_errors=True)
-    raise typer.Exit(status)
-
-
 def introduction(plan: Plan) -> str:
     return (
         f"rqfast soak: {count(plan.bulk_producers, 'bulk producer')}, "
@@ -204,12 +134,3 @@ def show_result(result: Result, needs: dict[str, int], report: Path | None) -> i
     if report is not None:
         print_text(f"The report is in {write_report(result, missing, report)}")
     return FAILED if not result.passed else USAGE if missing else OK
-
-
-def violations(result: Result) -> str:
-    """List the violated rules, and the calls that prove the first violations."""
-    lines = [f"  {reason}" for reason in result.dead]
-    lines += [f"  {rule}: {number:,} times" for rule, number in result.checked.counts.items()]
-    for one in result.checked.violations[:MAX_VIOLATIONS]:
-        lines += [f"  {one.rule}: {one.text}", *(f"      {call}" for call in one.calls)]
-    return "\n".join(lines)

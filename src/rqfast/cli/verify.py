@@ -15,8 +15,7 @@ from ..verify.run import verify as run_checks
 from .common.console import Column, json_line, print_table, print_text, row_of
 from .common.database import resolve_database
 from .common.exit_codes import CommandError
-from .common.options import Json, Url, UrlFirst, duration_option
-from .schema import OneQueue
+from .common.options import Json, OneQueue, Url, UrlFirst, duration_option
 from .common.text import describe_error
 
 RESULT_NAMES = {OK: "agree", DISAGREE: "disagree", UNKNOWN: "unknown"}

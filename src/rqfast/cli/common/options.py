@@ -31,6 +31,12 @@ Queue: TypeAlias = Annotated[
         metavar="NAME",
     ),
 ]
+OneQueue: TypeAlias = Annotated[
+    str | None,
+    typer.Option(
+        "--queue", "-q", help="Only this queue. Use '' for the default queue. Omit it for all queues.", metavar="NAME"
+    ),
+]
 Json: TypeAlias = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]
 Yes: TypeAlias = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Payload: TypeAlias = Annotated[bool, typer.Option("--payload", help="Show the payload.")]

@@ -9,28 +9,21 @@ from typing import Annotated, Any, TypeAlias
 
 import typer
 
-from ...error_kinds import ErrorKind, group_by_error, headline, kind_of
+from ...error_kinds import ErrorKind, group_by_error, kind_of
 from ...messages import DeadLetter
-from ...text import brief, count, describe_queue, timestamp
+from ...text import count, describe_queue, timestamp
 from ...transport.operator_api import OperatorApi
 from ...transport.sync import Transport
 from ..common.console import Column, json_line, print_error, print_facts, print_list, print_result, print_text
 from ..common.database import name_of, open_queue
-from .export import write_lines
+from ..common.dead_letters import COLUMNS, redriven
 from ..common.exit_codes import CommandError, InvalidUsage
+from ..common.messages import fields
 from ..common.options import Json, Limit, MessageId, Payload, Queue, Url, Yes, is_given, mark_default
-from ..peek import fields
 from ..common.progress import Bar, progress_of
 from ..common.text import all_of, confirm_or_exit, describe_target, suggest_command
+from .export import write_lines
 
-COLUMNS = (
-    Column("id", lambda letter: str(letter.seq), right=True),
-    Column("group", lambda letter: letter.group_id, narrow="fold"),
-    Column("died (UTC)", lambda letter: brief(letter.died_at)),
-    Column("attempts", lambda letter: str(letter.attempts), right=True),
-    Column("reason", lambda letter: letter.reason or "", narrow="cut"),
-    Column("error", lambda letter: headline(letter.error), narrow="cut"),
-)
 PAYLOAD = Column("payload", lambda letter: letter.raw, narrow="fold")
 ERROR_COLUMNS = (
     Column("dead letters", lambda kind: f"{kind.count:,}", right=True),
@@ -191,10 +184,6 @@ def redrive_dead(
                 done = sum(transport.redrive(seqs=part) for part in _example_last(transport, like, chosen[:limit]))
     print_result(json, {"redriven": done, "queue": queue or ""}, redriven(done))
     _require_all(seqs, found)
-
-
-def redriven(number: int) -> str:
-    return f"Moved {count(number, 'dead letter')} back to the queue."
 
 
 @dead.command("drop")

@@ -15,16 +15,16 @@ from ...messages import Header, Message
 from ...transport.connect import connect
 from ...transport.sync import Transport
 from ...units import parse_rate
-from .checkpoint import Checkpoint
 from ..common.console import print_result
 from ..common.database import IN_MEMORY, describe_target, open_queue
 from ..common.exit_codes import CommandError, InvalidUsage
 from ..common.options import Create, Json, Queue, Url, duration_option
-from .records import RecordPublisher, check_records, print_checked
+from .checkpoint import Checkpoint
 from .reading.messages import MessageFormat, describe_json_error
 from .reading.reader import Format, Reader
 from .reading.records import MAX_RECORD, TOO_LARGE
 from .reading.source import Source
+from .records import RecordPublisher, check_records, print_checked
 from .rejects import Rejects
 
 # How long the deduplication ids of --resume are kept, in seconds. A run can be continued within this time.

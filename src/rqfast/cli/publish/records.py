@@ -14,16 +14,16 @@ from ...messages import PublishItem
 from ...text import count
 from ...text import rate as per_second
 from ...transport.sync import Transport
-from .checkpoint import Checkpoint
 from ..common.console import json_line, print_error, print_result, print_text
 from ..common.exit_codes import INTERRUPTED, CommandError, code_of
 from ..common.progress import Bar
+from ..common.terminal import DeferredInterrupts
+from .checkpoint import Checkpoint
 from .reading.messages import MessageFormat
 from .reading.reader import Reader
 from .reading.records import Chunk, InvalidRecord, Record
 from .reading.source import CorruptInput
 from .rejects import Rejects
-from ..common.terminal import DeferredInterrupts
 
 MAX_CHUNK = 20_000
 # One `publish_many` takes this many chunks of a file, so that the database works while the next one is read.

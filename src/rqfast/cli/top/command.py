@@ -18,10 +18,10 @@ from ...transport.sync import Transport
 from ...verify.cluster import CALL_TIMEOUT
 from ..common.console import json_line, make_console, print_error, redact_url
 from ..common.database import name_of, open_queue, resolve_database
-from ..dead.command import redriven
+from ..common.dead_letters import redriven
 from ..common.exit_codes import InvalidUsage
 from ..common.options import Json, Queue, Url, duration_option
-from ..resume import resume_target
+from ..common.pauses import resume_target
 from ..common.terminal import DOWN, ENTER, ESCAPE, UP, Keys
 from ..common.text import describe_error, suggest_command
 from .data import Snapshot, TopPoller

@@ -15,7 +15,7 @@ from ...transport.sync import Transport
 from ...verify.cluster import ClusterState, read_cluster
 from ...verify.report import NodeState
 from ..common.database import resolve_database
-from ..hub import hub_state
+from ..common.hub_status import hub_state
 from ..common.text import describe_error
 
 # The maximum part of the time in which the database works for `rqfast top`.

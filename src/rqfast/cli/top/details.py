@@ -13,8 +13,8 @@ from ...messages import GroupInfo
 from ...text import brief, escape_control_characters
 from ...transport.sync import Transport
 from ..common.console import facts_table, make_table, row_of
-from ..dead.command import COLUMNS
-from ..groups import blocked_by, describe_state
+from ..common.dead_letters import COLUMNS
+from ..common.group_table import blocked_by, describe_state
 
 # More dead letters than this do not fit on a screen.
 MAX_DEAD_LETTERS = 100

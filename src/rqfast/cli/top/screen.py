@@ -17,7 +17,7 @@ from ...old_forms import current_state
 from ...text import MINUTE, age, amount, escape_control_characters
 from ...verify.report import NodeState
 from ..common.console import Column, ellipsize_middle, make_table, row_of
-from ..groups import COLUMNS
+from ..common.group_table import COLUMNS
 from .data import MAX_GROUPS, Snapshot
 from .details import Details
 

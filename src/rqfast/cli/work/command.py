@@ -23,13 +23,13 @@ from ...worker.worker import Worker
 from ..common.console import json_line, print_text
 from ..common.database import ADVICE_OR_CREATE, only_queue
 from ..common.exit_codes import FAILED, InvalidUsage
-from ..groups import all_groups
-from ..hub import hub_for_processes
 from ..common.loading import load_object
 from ..common.log import Level, log_to_stderr
 from ..common.metrics import MetricsPort, serve_metrics
 from ..common.options import QUEUE_VARIABLE, Create, Json
 from ..common.supervised import Parent
+from .groups import all_groups
+from .hub_process import hub_for_processes
 from .supervisor import FINISHED, START_FAILED, SourceWatcher, Supervisor
 
 if TYPE_CHECKING:
