@@ -51,7 +51,7 @@ def add_rates(
     ours = [cost.rate for cost in costs[RQFAST]]
     for side, goal in goals.items():
         theirs = [cost.rate for cost in costs[side]]
-        against = f"{side}: {costs[side][0].how}" if costs[side][0].how else side
+        against = f"{side}, {costs[side][0].how}" if costs[side][0].how else side
         row = Row(benchmark.group, server.name, what, against, PER_SECOND, ours, theirs, goal)
         row.extra = benchmark.extra_info["sides"]
         report.add(benchmark, row)

@@ -26,6 +26,7 @@ NAMES = {1: "1-node", 3: "3-nodes", 0: "file"}
 MARKS = (
     "full(*nodes): runs only with --full. With numbers of nodes, this holds only there. 0 is the SQLite file",
     "only(*nodes): never runs in other places",
+    "against: runs only with --against",
     "own_server: gets a new server that nobody uses afterwards, and runs at the end",
 )
 
@@ -85,10 +86,18 @@ def nodes_of(item: Any) -> int:
     return int(item.callspec.params.get("server", 0)) if hasattr(item, "callspec") else 0
 
 
+def has_older_side(item: pytest.Item) -> bool:
+    """Return whether `--against` applies. A whole normal run compares the commit only on rqlite."""
+    option = item.config.option
+    return bool(option.against and (nodes_of(item) or option.full or not _results.whole))
+
+
 def is_wanted(item: pytest.Item) -> bool:
     """Return whether its marks and the options let a benchmark run."""
     nodes = nodes_of(item)
     if _results.has(item.nodeid) or any(nodes not in mark.args for mark in item.iter_markers("only")):
+        return False
+    if item.get_closest_marker("against") and not has_older_side(item):
         return False
     return item.config.option.full or all(mark.args and nodes not in mark.args for mark in item.iter_markers("full"))
 
@@ -154,11 +163,9 @@ def rounds(request: pytest.FixtureRequest, sizes: Sizes) -> int:
 
 
 @pytest.fixture
-def older(request: pytest.FixtureRequest, server: Server) -> Older | None:
-    """The commit of `--against`. A whole normal run compares it only on rqlite."""
-    option = request.config.option
-    wanted = server.nodes or option.full or not _results.whole
-    return build(option.against) if option.against and wanted else None
+def older(request: pytest.FixtureRequest) -> Older | None:
+    """The commit of `--against`. A benchmark with the mark `against` always gets one."""
+    return build(request.config.option.against) if has_older_side(request.node) else None
 
 
 @pytest.fixture

@@ -38,7 +38,7 @@ class Sizes(NamedTuple):
     fleet: float = 1.0
     contended: float = 10.0
     groups: tuple[int, int, int] = (1_000, 100_000, 1_000_000)
-    handled: int = 3000
+    handled: int = 10_000
     plain_callers: tuple[int, ...] = (1, 8, 64)
     # On one node, and elsewhere.
     rounds: tuple[int, int] = (3, 2)

@@ -70,7 +70,7 @@ def test_processes_take_turns(benchmark: Any, report: Report, rounds: int, tmp_p
     benchmark.pedantic(one_round, rounds=rounds)
 
     def add(what: str, unit: str, values: list[float], goal: float | None, at_most: bool = False) -> None:
-        what = f"{PROCESSES} processes publish one by one: {what}"
+        what = f"{PROCESSES} processes publish to the same group: {what}"
         report.add(benchmark, Row("embedded", "SQLite file", what, "", unit, values, [], goal, at_most))
 
     add("all together", PER_SECOND, rates, None)

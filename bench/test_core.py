@@ -24,7 +24,7 @@ from .servers import Server
 from .sizes import Sizes
 from .workload import VISIBILITY, Work, check_published, check_worked, fill, queue_on
 
-pytestmark = [pytest.mark.benchmark(group="core"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="core"), pytest.mark.timeout(600)]
 
 IN_FLIGHT = 2048
 US = 1e6
@@ -112,7 +112,6 @@ def test_publish_cpu(benchmark: Any, server: Server, report: Report, sizes: Size
     report.add(benchmark, Row("core", server.name, what, against, "µs", ours, theirs, 0.9, at_most=True))
 
 
-@pytest.mark.full
 def test_claim_and_ack_cpu(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     ours: list[float] = []
     work = Work(sizes.floor // 2, 4000)
@@ -147,7 +146,6 @@ def add_cpu(benchmark: Any, report: Report, server: Server, what: str, ours: lis
     report.add(benchmark, Row("core", server.name, what, "", "µs", ours, [], goal, at_most=True))
 
 
-@pytest.mark.full
 def test_encoding(benchmark: Any) -> None:
     """Encode 1,000 publishes as one request, without I/O."""
     texts, work = texts_of("bench"), Work(1000, 100)
@@ -159,7 +157,6 @@ def test_encoding(benchmark: Any) -> None:
     assert benchmark.pedantic(encode, rounds=200, warmup_rounds=20) > 50_000
 
 
-@pytest.mark.full
 def test_decoding(benchmark: Any) -> None:
     """Decode a reply of 1,000 rows."""
     row = [1, "g1", '{"number":1}', 1, 0, None, 1.7e9, 1.7e9, 0, 7]

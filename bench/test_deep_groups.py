@@ -28,6 +28,7 @@ BATCH, BATCH_GROUPS = 500, 8
 BATCH_GOALS = {1: 0.6, 0: 0.8}
 
 
+@pytest.mark.against
 @pytest.mark.parametrize(
     ("title", "groups", "goals"),
     [
@@ -39,13 +40,11 @@ def test_runs(
     comparison: Comparison,
     server: Server,
     sizes: Sizes,
-    older: Older | None,
+    older: Older,
     title: str,
     groups: int,
     goals: dict[int, float],
 ) -> None:
-    if older is None:
-        pytest.skip("needs --against")
     run = partial(Program(deep_groups.consume_runs, MESSAGES, {"run": RUN}, groups).run, server, sizes)
     with comparison.of({"new": run, "older": partial(run, older.source)}):
         what = f"a worker with run={RUN}, {title}"
@@ -66,6 +65,7 @@ def test_batches(comparison: Comparison, server: Server, report: Report, sizes: 
         pytest.skip("Redis Streams is not measured: hiredis is not installed, and its client is slow without it")
     program = Program(deep_groups.consume_batches, MESSAGES, {"batch": BATCH, "run": BATCH}, BATCH_GROUPS)
     with comparison.of({"new": partial(program.run, server, sizes), "redis": on_redis}):
-        what = f"a worker with batch={BATCH}, run={BATCH}, {BATCH_GROUPS} deep groups"
+        what = f"events of 200 bytes: a worker with `batch={BATCH}, run={BATCH}`, {BATCH_GROUPS} groups"
+        comparison.add_program(what, "new")
         against = f"{RedisStreams.name}, {BATCH} at once"
         comparison.add("peers", what, "new", "redis", against, BATCH_GOALS.get(server.nodes))

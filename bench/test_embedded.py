@@ -64,25 +64,6 @@ def work_batches(transport: Any, work: Work) -> None:
     assert done == work.messages
 
 
-def work_singly(transport: Any, work: Work) -> None:
-    """One commit for the claim, one for the ack."""
-    done = 0
-    while (lease := transport.claim(WORKER, VISIBILITY)) is not None:
-        transport.ack(lease)
-        done += 1
-    assert done == work.messages
-
-
-def work_together(transport: Any, work: Work) -> None:
-    """One commit per message."""
-    done = 0
-    lease = transport.claim(WORKER, VISIBILITY)
-    while lease is not None:
-        done += 1
-        lease = transport.claim(WORKER, VISIBILITY, ack=lease)
-    assert done == work.messages
-
-
 Do = Callable[[Any, Work], None]
 
 
@@ -92,10 +73,8 @@ Do = Callable[[Any, Work], None]
         (f"publish, batches of {BATCH}", publish_batches, BATCH),
         ("publish, one by one", publish_singly, 1),
         (f"claim and ack, batches of {BATCH}", work_batches, 0),
-        ("claim, then ack, one by one", work_singly, 0),
-        ("claim(ack=), one by one", work_together, 0),
     ],
-    ids=["publish-batch", "publish-single", "work-batch", "work-single", "work-together"],
+    ids=["publish-batch", "publish-single", "work-batch"],
 )
 def test_embedded(
     benchmark: Any, report: Report, rounds: int, tmp_path: Path, what: str, do: Do, batch: int, sizes: Sizes

@@ -54,6 +54,7 @@ CASES = {
     "prefixes": Case(f"a worker with {waiting.PREFIXES} prefixes", partial(waiting.work, prefixes=waiting.PREFIXES)),
     "inbox": Case(f"the inbox of a worker with {waiting.PREFIXES} prefixes", LARGE_WORKER, to_inbox=True),
 }
+USUAL = ("blocking", "worker")
 
 
 def wait(name: str, path: str, parent: Connection) -> None:
@@ -117,7 +118,7 @@ def idle_percent(child: Connection, seconds: float) -> float:
 
 
 @pytest.mark.parametrize("is_busy", [False, pytest.param(True, marks=pytest.mark.full)], ids=["quiet", "busy"])
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("name", [pytest.param(n, marks=() if n in USUAL else pytest.mark.full) for n in CASES])
 def test_file_wake(benchmark: Any, server: Server, report: Report, sizes: Sizes, name: str, is_busy: bool) -> None:
     case, (child, parent) = CASES[name], multiprocessing.Pipe()
 

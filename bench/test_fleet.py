@@ -53,6 +53,6 @@ def test_fleet(
             comparison.add("fleet", f"{what} with a hub", "hub", "direct", "without a hub", figure=figure)
         if older:
             comparison.add_older(f"{what} with a hub", "hub", "older", older.name)
-        if publishes and processes == USUAL:
+        if processes == USUAL:
             comparison.add_program(what, "direct")
             comparison.add_program(f"{what} with a hub", "hub")

@@ -14,7 +14,7 @@ from .programs import orders
 from .servers import Server
 from .sizes import Sizes
 
-pytestmark = [pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.against, pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
 
 NO_WORSE = 0.9
@@ -42,9 +42,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_large_events(comparison: Comparison, server: Server, sizes: Sizes, older: Older | None, name: str) -> None:
-    if older is None:
-        pytest.skip("needs --against")
+def test_large_events(comparison: Comparison, server: Server, sizes: Sizes, older: Older, name: str) -> None:
     case = CASES[name]
 
     def program(**options: bool) -> Program:

@@ -44,4 +44,11 @@ def test_workers(benchmark: Any, server: Server, report: Report, sizes: Sizes, r
             RQFAST: lambda: claim_and_ack(server, work, limits=LIMITS),
         },
     )
-    add_rates(benchmark, report, server, f"{WORKERS} workers with {LIMITS:,} limits", costs, {WITHOUT: 0.9})
+    add_rates(
+        benchmark,
+        report,
+        server,
+        f"`claim` and `ack` in {WORKERS} tasks, with {LIMITS:,} limits",
+        costs,
+        {WITHOUT: 0.9},
+    )

@@ -1,4 +1,4 @@
-"""Looking at a large queue, and claiming next to many tenants. `--against 60f7fc7` adds the other side of `stats`."""
+"""Looking at a large queue, and claiming next to many tenants. `--against` also times `stats` on an older commit."""
 
 from __future__ import annotations
 
@@ -80,9 +80,11 @@ def test_large_queue(
                     milliseconds, old = look(older.source, server, clock, what)
                     assert figures == old
                     theirs.append(milliseconds)
-            title = f"{'stats()' if what == 'stats' else 'a scrape'}, {groups:,} groups{limits}"
-            against, goal = (older.name, 0.1) if older else ("", None)
-            report.add(benchmark, Row(GROUP, server.name, title, against, "ms", ours, theirs, goal, at_most=True))
+            title = f"{'`stats()`' if what == 'stats' else 'a scrape of the metrics'}, {groups:,} groups{limits}"
+            report.add(benchmark, Row(GROUP, server.name, title, "", "ms", ours, [], None))
+            if older is not None:
+                # The goal is that against 60f7fc7.
+                report.add(benchmark, Row("older", server.name, title, older.name, "ms", ours, theirs, 0.1, True))
 
     def run() -> None:
         with (

@@ -51,12 +51,7 @@ def available(stack: ExitStack, report: Report, peers: tuple[type[Peer], ...]) -
 @pytest.mark.parametrize(
     ("work", "peers"),
     [
-        pytest.param(
-            one_by_one("FULL", 300),
-            (*STREAMS, procrastinate.Procrastinate),
-            id="one",
-            marks=[ON_NODES, pytest.mark.full(3)],
-        ),
+        pytest.param(one_by_one("FULL", 300), (*STREAMS, procrastinate.Procrastinate), id="one", marks=ON_NODES),
         pytest.param(by_64_callers(5000), STREAMS, id="64-callers", marks=ON_NODES),
         pytest.param(in_500(5000), STREAMS, id="500-at-once", marks=[ON_NODES, pytest.mark.full(3)]),
         pytest.param(one_by_one("FULL", 1000), FILES, id="sqlite-one", marks=ON_FILE),

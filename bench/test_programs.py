@@ -21,6 +21,7 @@ pytestmark = [pytest.mark.benchmark(group="programs"), pytest.mark.timeout(900)]
 ON_FILES_TOO = True
 
 LARGE = 4096
+MANY, RESUME = "`publish_many`", "`publish_many` with `resume=`"
 WORKER = "the README's worker"
 NO_PREFETCH = "the README's worker with `prefetch=0`"
 
@@ -40,7 +41,9 @@ FAMILIES: dict[str, tuple[Program | tuple[Callable[[Server, int, int], Cost], in
         Program(legacy.publish, 600, legacy=True),
         [
             Case("`publish` in a blocking loop", Program(single.publish, 600), goal=1, older=True),
-            Case("`publish_many`", Program(single.publish_many, 80_000)),
+            Case(MANY, Program(single.publish_many, 150_000)),
+            Case(RESUME, Program(single.publish_many, 150_000, {"resume": "orders"})),
+            Case("`publish_soon` in a blocking loop", Program(single.publish_soon, 100_000)),
         ],
     ),
     "publish-tasks": (
@@ -87,7 +90,7 @@ FAMILIES: dict[str, tuple[Program | tuple[Callable[[Server, int, int], Cost], in
     ),
     "consume-4KB": (
         Program(legacy.consume, 80, size=LARGE, legacy=True),
-        [Case(f"events of 4 KB: {WORKER}", Program(single.consume_in_worker, 1200, size=LARGE))],
+        [Case(f"events of 4 KB: {WORKER}", Program(single.consume_in_worker, 5000, size=LARGE))],
     ),
 }
 
@@ -116,4 +119,5 @@ def test_programs(comparison: Comparison, server: Server, sizes: Sizes, older: O
             comparison.add_program(title, title, goal)
             if older:
                 comparison.add_older(title, title, f"older {title}", older.name)
-        comparison.add("subscriptions", f"{WORKER}, 1,000 groups", WORKER, NO_PREFETCH, "`prefetch=0`", 4)
+        comparison.add("subscriptions", WORKER, WORKER, NO_PREFETCH, "`prefetch=0`", 4)
+        comparison.add("producers", RESUME, RESUME, MANY, "without it", 0.8)

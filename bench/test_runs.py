@@ -28,7 +28,7 @@ ROUNDS = 5
 SINGLE = 500
 RUNS = 20_000
 BEHIND = 5_000
-WITHOUT = "without run="
+WITHOUT = "without `run=`"
 
 Side = Callable[[Any, int], list[Any]]
 
@@ -138,4 +138,4 @@ def test_worker(benchmark: Any, server: Server, report: Report, sizes: Sizes, ro
         rounds,
         {WITHOUT: lambda: work_off(sizes.worked_alone, None), RQFAST: lambda: work_off(sizes.scaled(8000), LIMIT)},
     )
-    add_rates(benchmark, report, server, f"worker with run={LIMIT}", costs, {WITHOUT: 20})
+    add_rates(benchmark, report, server, f"a worker with `run={LIMIT}`, one group", costs, {WITHOUT: 20})

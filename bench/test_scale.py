@@ -85,7 +85,7 @@ def test_worker(benchmark: Any, server: Server, report: Report, sizes: Sizes, ro
     sides = [(few, PREFIX), *((groups, prefix) for groups in many for prefix in (PREFIX, None))]
     worked: dict[tuple[int, str | None], list[Worked]] = {side: [] for side in sides}
     if not server.nodes:
-        rounds *= 8  # A round in a file lasts half a second, and a disk varies by a third from one to the next.
+        rounds *= 8  # A round in a file is short, and a disk varies by a third from one to the next.
 
     def run() -> None:
         with ExitStack() as stack:

@@ -81,7 +81,7 @@ def test_failover(benchmark: Any, server: Server, report: Report, rounds: int) -
     report.add(benchmark, Row(GROUP, server.name, "publish just after the leader crashed", "", "ms", times, [], None))
 
 
-@pytest.mark.full(0, 3)
+@pytest.mark.full
 @pytest.mark.own_server
 @pytest.mark.timeout(3600)
 @pytest.mark.skipif(not STATUS.exists(), reason="only Linux reports the peak memory in this way")

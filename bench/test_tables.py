@@ -21,7 +21,12 @@ from .servers import Server
 from .sizes import Sizes
 from .workload import Work, check_published, queue_on
 
-pytestmark = [pytest.mark.benchmark(group="tables"), pytest.mark.timeout(3600), pytest.mark.only(0, 1)]
+pytestmark = [
+    pytest.mark.only(0, 1),
+    pytest.mark.full(1),
+    pytest.mark.benchmark(group="tables"),
+    pytest.mark.timeout(3600),
+]
 ON_FILES_TOO = True
 
 ROWS, GROUPS = 1_000_000, 1000

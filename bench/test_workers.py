@@ -21,7 +21,7 @@ from .report import Report, Row
 from .servers import Server
 from .sizes import Sizes
 
-pytestmark = [pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.against, pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
 
 MESSAGES, MILLION = 40_000, 1_000_000
@@ -59,24 +59,17 @@ CASES = {
 }
 
 
-@pytest.fixture
-def other(older: Older | None) -> Older:
-    if older is None:
-        pytest.skip("needs --against")
-    return older
-
-
 @pytest.mark.parametrize("name", CASES)
-def test_workers(comparison: Comparison, server: Server, sizes: Sizes, other: Older, name: str) -> None:
+def test_workers(comparison: Comparison, server: Server, sizes: Sizes, older: Older, name: str) -> None:
     title, program, (on_node, in_file), figure = CASES[name]
-    sides = {"new": partial(program.run, server, sizes), "older": partial(program.run, server, sizes, other.source)}
+    sides = {"new": partial(program.run, server, sizes), "older": partial(program.run, server, sizes, older.source)}
     with comparison.of(sides):
         goal = {0: in_file, 1: on_node}.get(server.nodes)
-        comparison.add("older", title, "new", "older", other.name, goal, figure)
+        comparison.add("older", title, "new", "older", older.name, goal, figure)
 
 
 @pytest.mark.skipif(not STATUS.exists(), reason="only Linux reports the peak memory in this way")
-def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, other: Older) -> None:
+def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, older: Older) -> None:
     def measure(source: Path) -> float:
         server.drop(None)
         job = Job(server.url, sizes.scaled(300, server.nodes), 1000, MILLION)
@@ -84,6 +77,6 @@ def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, ot
         command = [sys.executable, "-m", "bench.worker_memory", server.url, str(job.messages)]
         return int(subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(source)})) / 1e6
 
-    ours, theirs = benchmark.pedantic(lambda: (measure(CURRENT), measure(other.source)), rounds=1)
+    ours, theirs = benchmark.pedantic(lambda: (measure(CURRENT), measure(older.source)), rounds=1)
     what = "peak memory of a worker with events of 1 MB"
-    report.add(benchmark, Row("older", server.name, what, other.name, "MB", [ours], [theirs], 1 + 100 / theirs, True))
+    report.add(benchmark, Row("older", server.name, what, older.name, "MB", [ours], [theirs], 1 + 100 / theirs, True))
