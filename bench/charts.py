@@ -1,28 +1,99 @@
-"""Draw the SVG charts of docs/benchmarks.md from the extra_info of `pytest bench/`."""
+"""Draw the SVG charts of docs/benchmarks.md from the results of `pytest bench/`."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from html import escape
+from math import ceil, floor, log10
 from pathlib import Path
-from typing import Any
+from statistics import median
 
-import matplotlib
+from .report import Row
 
-matplotlib.use("svg")
-import matplotlib.pyplot as plt
+TITLE = "Messages per second of the ordinary programs, on a logarithmic scale"
+# The chart has its own white card, so that it looks the same on a light and on a dark page.
+STYLE = """
+  text { font: 13px "DejaVu Sans", Verdana, Arial, sans-serif; fill: #1f2533 }
+  .head { font-weight: bold }
+  .tick { font-size: 11px; fill: #4a5266; text-anchor: middle }
+  .card { fill: #ffffff; stroke: #d5d9e0 }
+  .stripe { fill: #f3f5fa }
+  .grid { stroke: #d5d9e0 }
+  .gap { stroke: #8a94a8; stroke-width: 1.5 }
+  .ours { fill: #1f5fa8 }
+  .theirs { fill: none; stroke: #c2660a; stroke-width: 2 }
+"""
+# In pixels: the margin, the width of a letter, the width of a place and the gap before it, and the height of a row.
+MARGIN, LETTER, PANEL, GAP, LINE = 16, 7, 170, 36, 24
+TOP = 92
 
 COLOURS = {"rqfast": "#1f5fa8", "bare": "#c77a1e", "httpx": "#7a7a7a"}
 MARKS = {"rqfast": "o", "bare": "s", "httpx": "^"}
 NAMES = {"rqfast": "rqfast", "bare": "bare aiohttp, one call a request", "httpx": "pure-Python transport (httpx)"}
-# Make the same data give the same bytes.
-matplotlib.rcParams["svg.hashsalt"] = "rqfast"
-METADATA = {"Date": None}
 
 Curve = Mapping[str, float]
 
 
+def programs(path: Path, rows: Sequence[Row], places: Sequence[str]) -> None:
+    """Draw a line per program and a panel per place, with a dot for rqfast and a ring for the other side."""
+    titles = list(dict.fromkeys(row.what for row in rows))
+    powers = [log10(median(side)) for row in rows for side in (row.ours, row.theirs) if side]
+    low = floor(min(powers))
+    high = max(ceil(max(powers)), low + 1)
+    left = MARGIN + LETTER * max(len(title.replace("`", "")) for title in titles)
+    width, bottom = max(left + len(places) * (GAP + PANEL) + 2 * MARGIN, 640), TOP + LINE * len(titles)
+    height = bottom + 2 * MARGIN
+
+    def x_of(place: str, power: float) -> int:
+        return round(left + GAP + places.index(place) * (GAP + PANEL) + (power - low) / (high - low) * PANEL)
+
+    def y_of(title: str) -> int:
+        return TOP + LINE * titles.index(title) + LINE // 2
+
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" height="{height}">',
+        f"<title>{TITLE}</title>\n<style>{STYLE}</style>",
+        f'<rect class="card" x="0.5" y="0.5" width="{width - 1}" height="{height - 1}" rx="8"/>',
+        _text(MARGIN, 28, TITLE, "head"),
+        _dot(MARGIN + 6, 48, "ours") + _text(MARGIN + 18, 52, "rqfast"),
+        _dot(MARGIN + 90, 48, "theirs") + _text(MARGIN + 102, 52, "pure-Python transport, which needs rqlite"),
+    ]
+    for title in titles[::2]:
+        parts.append(f'<rect class="stripe" x="1" y="{y_of(title) - LINE // 2}" width="{width - 2}" height="{LINE}"/>')
+    parts += [_text(MARGIN, y_of(title) + 4, title.replace("`", "")) for title in titles]
+    for place in places:
+        parts.append(_text(x_of(place, low), TOP - 10, place, "head"))
+        for power in range(low, high + 1):
+            x, label = x_of(place, power), f"{10 ** (power % 3)}{' kM'[power // 3]}" if power >= 0 else ""
+            parts.append(f'<path class="grid" d="M{x} {TOP}V{bottom}"/>' + _text(x, bottom + 16, label.strip(), "tick"))
+    for row in rows:
+        x, y = x_of(row.server, log10(median(row.ours))), y_of(row.what)
+        if row.theirs:
+            other = x_of(row.server, log10(median(row.theirs)))
+            parts.append(f'<path class="gap" d="M{other} {y}H{x}"/>' + _dot(other, y, "theirs"))
+        parts.append(_dot(x, y, "ours"))
+    path.write_text("\n".join([*parts, "</svg>\n"]), encoding="utf-8")
+
+
+def _text(x: int, y: int, text: str, kind: str = "label") -> str:
+    return f'<text class="{kind}" x="{x}" y="{y}">{escape(text)}</text>'
+
+
+def _dot(x: int, y: int, side: str) -> str:
+    # The ring is larger, so that both show when the rates are equal.
+    return f'<circle class="{side}" cx="{x}" cy="{y}" r="{4.5 if side == "ours" else 6}"/>'
+
+
 def curves(path: Path, title: str, x: str, y: str, data: Mapping[str, Curve], scale: float = 1.0) -> None:
     """Draw a line per side on logarithmic axes."""
+    # Only the sweeps of --full need matplotlib. The tests of the page run without it.
+    import matplotlib
+
+    matplotlib.use("svg")
+    import matplotlib.pyplot as plt
+
+    # Make the same data give the same bytes.
+    matplotlib.rcParams["svg.hashsalt"] = "rqfast"
     figure, axes = plt.subplots(figsize=(7, 4.2))
     for side, curve in data.items():
         points = sorted((float(at), value * scale) for at, value in curve.items())
@@ -30,11 +101,6 @@ def curves(path: Path, title: str, x: str, y: str, data: Mapping[str, Curve], sc
     axes.set(title=title, xlabel=x, ylabel=y, xscale="log", yscale="log")
     axes.grid(True, which="major", alpha=0.3)
     axes.legend(frameon=False)
-    save(figure, path)
-
-
-def save(figure: Any, path: Path) -> None:
-    """Write and close it."""
     figure.tight_layout()
-    figure.savefig(path, metadata=METADATA)
+    figure.savefig(path, metadata={"Date": None})
     plt.close(figure)

@@ -7,44 +7,66 @@ from __future__ import annotations
 
 import argparse
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from statistics import median
 
-from .report import Row, digits
+from . import charts
+from .compare import PER_SECOND
+from .report import NO_DIFFERENCE, Row, digits, spread_text
 from .results import Results
 
 ROOT = Path(__file__).parents[1]
 START, END = "<!-- make bench writes this table -->", "<!-- end of the table -->"
 PLACES = ("SQLite file", "1 node", "3 nodes", "dev server")
+# The programs in the README's table, and their titles there.
+README_ROWS = {
+    "`publish_many`": "`publish_many`",
+    "`await publish` in 64 tasks": "`await publish` in 64 tasks",
+    "the README's worker": "a worker with default options",
+    "`claim` and `ack` in 64 tasks": "`claim` and `ack` in 64 tasks",
+    "`publish` in a blocking loop": "`publish`, one call at a time",
+}
+# If rqfast loses at this work, the README shows it. Most first programs make one call at a time.
+USUAL_LOSS = "publish, one by one"
+# The heading of each group. Groups with the same heading share a table.
 GROUPS = {
     "peers": "Other queues",
-    "older": "Against an older commit",
     "fleet": "Many processes",
     "subscriptions": "Workers",
-    "runs": "One busy group",
+    "runs": "Workers",
+    "producers": "Publishing a lot",
+    "import": "Publishing a lot",
+    "tables": "Publishing a lot",
     "own statements": "Calls with your own SQL",
-    "limits": "Limits for all workers together",
+    "limits": "Prefixes and limits in a large queue",
     "scale": "Prefixes and limits in a large queue",
     "looking": "Looking at a large queue, and many tenants",
-    "producers": "Publishing a lot",
-    "import": "Publishing a file",
-    "tables": "Publishing a table",
-    "embedded": "A SQLite file",
-    "latency": "Latency of a single call",
-    "core": "Client CPU",
+    "embedded": "Against bare SQL",
+    "latency": "Against bare SQL",
+    "idle": "Waiting for messages",
     "sizing": "Disk, memory and failover",
+    "core": "Client CPU",
     "publish": "Publish against the server's ceiling",
     "claim+ack": "Claim and acknowledge against the server's ceiling",
     "harel": "harel on rqfast",
     "depth": "Depth of the queue",
     "parked": "Behind groups that cannot be claimed",
-    "idle": "Idle",
 }
+# The first table lacks the programs of these groups, so their rows show a rate. Other comparisons of rates repeat an
+# ordinary program with another load, and show only their ratio.
+OWN_RATES = ("runs", "import", "tables", "own statements", "harel")
+# The time of a call repeats the rate of a loop of such calls.
+ONLY_RATIOS = ("latency",)
 NOTES = {
-    "peers": "Every queue syncs a message to disk before it confirms it. The other servers always run alone, also "
-    "against three nodes.\n[The run](#the-run) lists their versions and settings, and what they lack.",
-    "latency": "The *bare* client (`bench/bare.py`) sends rqfast's statements over aiohttp, one call per request.",
+    "peers": "Each figure is rqfast's rate divided by that of the other queue. Below 1x, rqfast is slower. Every queue "
+    "syncs a message\nto disk before it confirms it. The other servers always run alone, also against three nodes. "
+    "[The run](#the-run) lists\ntheir versions and settings, and what they lack.",
+    "import": "The time of `rqfast publish` begins when the queue is open. Frames and tables are in memory before the "
+    "time begins.",
+    "scale": "The worker's rates in this table begin with its first message.",
+    "embedded": "The *bare INSERT* writes to a table without an index, with the same commits.",
+    "latency": "The *bare POST* (`bench/bare.py`) sends rqfast's statements over aiohttp. That row compares times.",
     "core": "The *floor* is what the event loop needs to await a future. The *coalescer* (`bench/coalescer.py`) "
     "batches publishes,\nwithout checks, retries or timeouts.",
     "publish": "*raw* (`bench/raw.py`) sends ready-made requests over plain sockets. *httpx* is the pure-Python "
@@ -63,42 +85,117 @@ def write(results: Results, root: Path) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     for old in folder.glob("*.svg"):
         old.unlink()
-    first = summary([row for row in results.rows() if row.group == "programs"])
+    # Only the terminal shows comparisons with an older commit.
+    rows = [row for row in results.rows() if row.group != "older"]
+    programs = [row for row in rows if row.group == "programs"]
+    chart = ""
+    if programs:
+        charts.programs(folder / "programs.svg", programs, places_of(programs))
+        chart = f"![{charts.TITLE}]({folder.name}/programs.svg)"
     template = Path(__file__).with_name("page.md").read_text(encoding="utf-8")
-    page = template.format(summary=first, sections="\n\n".join(filter(None, sections(results, folder))))
+    page = template.format(
+        chart=chart,
+        programs=by_place(["program"], programs, lambda row: rate(row) + in_brackets(row)),
+        sections="\n\n".join(filter(None, sections(results, rows, folder))),
+        run=the_run(results),
+    )
     folder.with_suffix(".md").write_text(page, encoding="utf-8")
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    readme = f"{readme[: readme.index(START)]}{START}\n\n{first}\n\n{readme[readme.index(END) :]}"
+    readme = f"{readme[: readme.index(START)]}{START}\n\n{headline(rows)}\n\n{readme[readme.index(END) :]}"
     (root / "README.md").write_text(readme, encoding="utf-8")
 
 
-def summary(rows: list[Row]) -> str:
-    """Return the table of ordinary programs, with a column for each place."""
-    places = [place for place in PLACES if any(row.server == place for row in rows)]
-    cells: dict[str, dict[str, str]] = {}
+def places_of(rows: list[Row]) -> list[str]:
+    """Return the places of some rows, in the order of the columns."""
+    return [place for place in PLACES if any(row.server == place for row in rows)]
+
+
+def rate(row: Row) -> str:
+    """Return rqfast's rate, rounded to three digits."""
+    return digits(float(f"{median(row.ours):.3g}"))
+
+
+def in_brackets(row: Row) -> str:
+    """Return the ratio for the end of a cell, or nothing if there is none."""
+    if row.ratio is None:
+        return ""
+    return f" ({digits(row.ratio)}x, {NO_DIFFERENCE})" if row.is_even else f" ({digits(row.ratio)}x)"
+
+
+def figure(row: Row) -> str:
+    """Return a cell of a later table. It never has the other side's figure, which often is an ordinary program's."""
+    repeats = row.group in ONLY_RATIOS or (row.unit == PER_SECOND and row.group not in OWN_RATES)
+    if repeats and row.ratio is not None:
+        return digits(row.ratio) + (f"x ({NO_DIFFERENCE})" if row.is_even else "x")
+    return spread_text(row.ours, row.unit) + in_brackets(row)
+
+
+def by_place(heading: list[str], rows: list[Row], cell: Callable[[Row], str]) -> str:
+    """Return a table with a column for each place. A second heading adds a column that names the other side."""
+    places = places_of(rows)
+    lines: dict[tuple[str, ...], dict[str, str]] = {}
     for row in rows:
-        ratio = "" if row.ratio is None else f" ({digits(row.ratio)}x)"
-        cells.setdefault(row.what, {})[row.server] = digits(float(f"{median(row.ours):.3g}")) + ratio
-    return (
-        "Messages per second, in a file and on rqlite. In brackets is the ratio to the pure-Python transport that "
-        "rqfast replaces,\non the same nodes. Below 1x, rqfast is slower.\n\n"
-    ) + table(["program", *places], ([what, *(of.get(place, "") for place in places)] for what, of in cells.items()))
+        lines.setdefault((row.what, row.against)[: len(heading)], {})[row.server] = cell(row)
+    return table([*heading, *places], ([*key, *(of.get(place, "") for place in places)] for key, of in lines.items()))
 
 
-def sections(results: Results, folder: Path) -> Iterator[str]:
-    """Yield the headings, paragraphs and tables after the summary."""
-    rows = results.rows()
-    for group in dict.fromkeys([*GROUPS, *(row.group for row in rows if row.group != "programs")]):
-        if cells := [[row.server, *row.cells()[:5]] for row in rows if row.group == group]:
-            yield f"## {GROUPS.get(group, group.capitalize())}"
-            yield NOTES.get(group, "")
-            yield table(["on", "work", "against", "rqfast", "other side", "ratio"], cells)
+def headline(rows: list[Row]) -> str:
+    """Return the README's table: a few ordinary programs, and a comparison that rqfast loses."""
+    programs = [row for row in rows if row.group == "programs"]
+    places = places_of(programs)
+    lines = []
+    for what, title in README_ROWS.items():
+        if rates := {row.server: rate(row) for row in programs if row.what == what}:
+            lines.append([title, *(rates.get(place, "") for place in places)])
+    text = "Messages per second, in a file and on rqlite, with events of about 60 bytes."
+    if weakest := weakest_of([row for row in rows if row.server in places]):
+        label = "**rqfast loses:**" if weakest[0].loses else "**Its lowest ratio:**"
+        # Of several rows for one place, the last one has the lowest ratio.
+        cells = {row.server: f"{row.ratio:.2g}x as fast as {name_of(row)}" for row in weakest[::-1]}
+        lines.append([f"{label} {weakest[0].what}", *(cells.get(place, "") for place in places)])
+        if weakest[0].group == "peers":
+            text += " The other queues in the last row\nalso sync each message to disk, but keep only one copy."
+    return f"{text}\n\n{table(['program', *places], lines)}"
+
+
+def weakest_of(rows: list[Row]) -> list[Row]:
+    """Return the losses at one kind of work, the worst first. Without a loss, return the row with the lowest ratio."""
+    compared = [row for row in rows if row.group in ("peers", "programs") and row.ratio]
+    compared.sort(key=lambda row: row.ratio or 0)
+    losses = [row for row in compared if row.loses]
+    if not losses:
+        return compared[:1]
+    chosen = next((row for row in losses if row.what == USUAL_LOSS), losses[0])
+    return [row for row in losses if (row.group, row.what) == (chosen.group, chosen.what)]
+
+
+def name_of(row: Row) -> str:
+    """Return the other side's name for a reader who does not know the pure-Python transport."""
+    return row.against if row.group == "peers" else "a pure-Python client of rqlite"
+
+
+def sections(results: Results, rows: list[Row], folder: Path) -> Iterator[str]:
+    """Yield the headings, paragraphs and tables after the ordinary programs."""
+    groups_of: dict[str, list[str]] = {}
+    measured = dict.fromkeys(row.group for row in rows if row.group != "programs")
+    for group in dict.fromkeys([*GROUPS, *measured]):
+        if group in measured:
+            groups_of.setdefault(GROUPS.get(group, group.capitalize()), []).append(group)
+    for heading, groups in groups_of.items():
+        shown = [row for group in groups for row in rows if row.group == group]
+        yield f"## {heading}"
+        yield "\n".join(NOTES[group] for group in groups if group in NOTES)
+        yield by_place(["work", "against"] if any(row.against for row in shown) else ["work"], shown, figure)
+        for group in groups:
             yield from draw(results, group, folder)
     yield from costs([row for row in rows if row.group == "programs" and row.server == "1 node"])
-    yield "## The run"
+
+
+def the_run(results: Results) -> str:
+    """Return the table of the machine, the versions, and the benchmarks that did not pass."""
     missing = [[f"`{name}`", data["outcome"]] for name, data in results.benchmarks.items() if not results.has(name)]
     # Without "::", the tests of the docs do not look for these names in tests/.
-    yield table(["", ""], [*map(list, results.machine.items()), *missing]).replace("::", " ")
+    return table(["", ""], [*map(list, results.machine.items()), *missing]).replace("::", " ")
 
 
 def costs(rows: list[Row]) -> Iterator[str]:
@@ -126,8 +223,6 @@ def draw(results: Results, group: str, folder: Path) -> Iterator[str]:
     for data in results.benchmarks.values():
         for key, (x, y, scale) in CHARTS.items():
             if key in data and data["rows"][0]["group"] == group:
-                from . import charts
-
                 place = data["rows"][0]["server"]
                 title, file = f"{group}, {place}", re.sub(r"\W+", "-", f"{group} {place}") + ".svg"
                 charts.curves(folder / file, title, x, y, data[key], scale)

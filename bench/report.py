@@ -60,6 +60,11 @@ class Row:
             return None
         return value <= self.goal if self.at_most else value >= self.goal
 
+    @property
+    def loses(self) -> bool:
+        """Whether each round of rqfast had a lower rate than each round of the other side."""
+        return self.unit == "/s" and bool(self.theirs) and max(self.ours) < min(self.theirs)
+
     def cells(self) -> list[str]:
         """The text of each column."""
         ratio = "" if self.ratio is None else f"{digits(self.ratio)}x"

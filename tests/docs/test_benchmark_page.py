@@ -1,31 +1,152 @@
 """The page of the benchmarks shows what was measured, names what was not, and agrees with the README."""
 
+import re
 from dataclasses import asdict
+from xml.etree import ElementTree
+
+import pytest
 
 from bench import render
 from bench.measure import Cost
 from bench.report import Row, costs_of
 from bench.results import Results
 
+LOOP, WORKER = "`publish` in a blocking loop", "the README's worker"
+ONE, BATCHES = "publish, one by one", "claim and ack, batches of 500"
+SVG = "{http://www.w3.org/2000/svg}"
 
-def program(what, cost, theirs):
+
+def program(what, cost, theirs, place="1 node"):
     extra = costs_of({what: [cost]})[what]
-    return asdict(Row("programs", "1 node", what, "", "/s", [cost.rate], theirs, goal=77, extra=extra))
+    return asdict(Row("programs", place, what, "pure-Python transport", "/s", [cost.rate], theirs, 77, extra=extra))
+
+
+def row(group, what, against, ours, theirs, place="1 node", unit="/s"):
+    return asdict(Row(group, place, what, against, unit, ours, theirs, None))
+
+
+def written(results, folder):
+    """Return the page, and the text between the README's markers."""
+    render.write(results, folder)
+    readme = (folder / "README.md").read_text(encoding="utf-8")
+    table = readme[readme.index(render.START) : readme.index(render.END)]
+    return (folder / "docs/benchmarks.md").read_text(encoding="utf-8"), table
+
+
+def run_of(*rows):
+    return Results(benchmarks={"all": {"outcome": "passed", "rows": list(rows)}})
 
 
 def test_a_run_with_a_failure_is_written_with_only_its_measured_figures(tmp_path):
     loop = Cost(100, 0.5, cpu=0.01, server_cpu=0.03, entries=100, requests=200)
     results = Results()
     results.expect(["first", "second", "third"])
-    results.record("first", "passed", {"rows": [program("loop", loop, [400])]})
+    results.record("first", "passed", {"rows": [program(WORKER, loop, [400])]})
     results.record("second", "failed", {"rows": [program("fleet", Cost(12_345, 1.0), [])]})
     results.save(tmp_path / "results.json")
 
-    render.write(Results.load(tmp_path / "results.json"), tmp_path)
+    page, readme = written(Results.load(tmp_path / "results.json"), tmp_path)
 
-    page = (tmp_path / "docs/benchmarks.md").read_text(encoding="utf-8")
-    summary = "| program | 1 node |\n|---|---|\n| loop | 200 (0.5x) |\n| fleet | 12,300 |\n"
-    assert summary in page and summary in (tmp_path / "README.md").read_text(encoding="utf-8")
-    assert "| loop | 1 | 2 | 100 | 300 |" in page and page.count("| fleet |") == 1
+    assert f"| program | 1 node |\n|---|---|\n| {WORKER} | 200 (0.5x) |\n| fleet | 12,300 |\n" in page
+    assert "| program | 1 node |\n|---|---|\n| a worker with default options | 200 |\n" in readme
+    assert f"| {WORKER} | 1 | 2 | 100 | 300 |" in page and page.count("| fleet |") == 1
     assert "| `second` | failed |\n| `third` | not run |" in page
     assert "77" not in page and "`first`" not in page
+
+
+def test_a_run_without_any_figure_is_written(tmp_path):
+    results = Results()
+    results.expect(["first"])
+    page, _ = written(results, tmp_path)
+    assert "| `first` | not run |" in page and "![" not in page
+
+
+def test_the_page_starts_with_a_chart_of_the_programs(tmp_path):
+    results = run_of(
+        program(LOOP, Cost(2000, 1.0), [], "SQLite file"),
+        program(LOOP, Cost(200, 1.0), [400]),
+        program("a < b", Cost(100_000, 1.0), [100], "3 nodes"),
+    )
+    page, _ = written(results, tmp_path)
+
+    (file,) = re.findall(r"!\[.+\]\((.+)\)", page)
+    assert page.startswith("# Benchmarks\n\n![")
+    chart = ElementTree.parse(tmp_path / "docs" / file).getroot()
+    texts = {text.text for text in chart.iter(f"{SVG}text")}
+    assert {"publish in a blocking loop", "a < b", "SQLite file", "1 node", "3 nodes", "100", "100k"} <= texts
+    # The first two are the legend.
+    dots = [(dot.get("class"), int(dot.get("cx"))) for dot in chart.iter(f"{SVG}circle")][2:]
+    assert [side for side, x in sorted(dots, key=lambda dot: dot[1])] == ["ours", "ours", "theirs", "theirs", "ours"]
+    assert max(x for _, x in dots) < int(chart.get("width"))
+
+
+@pytest.mark.parametrize("group", [*render.GROUPS, "a new group"])
+def test_a_program_has_one_rate_in_each_place(tmp_path, group):
+    """Other benchmarks run an ordinary program again, on either side, and get other rates."""
+    what = "another program" if group in render.OWN_RATES else WORKER
+    results = run_of(program(WORKER, Cost(3420, 1.0), []), row(group, what, WORKER, [7482], [3741]))
+    page, _ = written(results, tmp_path)
+
+    rates = re.findall(r"\d,\d\d\d", "\n".join(line for line in page.splitlines() if line.startswith("|")))
+    if what == WORKER:
+        assert rates == ["3,420"] and f"| {WORKER} | {WORKER} | 2x |" in page
+    else:
+        assert rates == ["3,420", "7,482"] and f"| {what} | {WORKER} | 7,482 /s (2x) |" in page
+
+
+def test_other_figures_have_their_spread_and_a_column_for_each_place(tmp_path):
+    results = run_of(
+        row("scale", "a claim", "few groups", [9, 11], [4, 6], "3 nodes", "ms"),
+        row("scale", "a claim", "few groups", [1, 3], [2, 2], "SQLite file", "ms"),
+    )
+    page, _ = written(results, tmp_path)
+    assert "| a claim | few groups | 2 ms ±50% (1x, no difference) | 10 ms ±10% (2x) |" in page
+
+
+def test_an_older_commit_changes_nothing(tmp_path):
+    loop = program(LOOP, Cost(200, 1.0), [100])
+    assert written(run_of(loop, row("older", LOOP, "60f7fc7", [200], [900])), tmp_path) == written(
+        run_of(loop), tmp_path
+    )
+
+
+def test_the_programs_of_the_readme_are_measured():
+    source = (render.ROOT / "bench/test_programs.py").read_text(encoding="utf-8")
+    assert [what for what in render.README_ROWS if f'"{what}"' not in source] == []
+
+
+@pytest.mark.parametrize(
+    ("legacy", "peers", "last"),
+    [
+        pytest.param(
+            [400],
+            [(ONE, "NATS", [200]), (ONE, "Redis", [400]), (BATCHES, "Redis", [1000])],
+            f"**rqfast loses:** {ONE} | 0.25x as fast as Redis",
+            id="one-call-at-a-time",
+        ),
+        pytest.param(
+            [400],
+            [(ONE, "Redis", [50]), (BATCHES, "Redis", [1000])],
+            f"**rqfast loses:** {BATCHES} | 0.1x as fast as Redis",
+            id="another-loss",
+        ),
+        pytest.param(
+            [400], [], f"**rqfast loses:** {LOOP} | 0.5x as fast as a pure-Python client of rqlite", id="no-peers"
+        ),
+        pytest.param(
+            [100],
+            [(ONE, "Redis", [90, 160])],
+            f"**Its lowest ratio:** {ONE} | 0.8x as fast as Redis",
+            id="within-the-spread",
+        ),
+        pytest.param(
+            [100], [], f"**Its lowest ratio:** {LOOP} | 2x as fast as a pure-Python client of rqlite", id="no-loss"
+        ),
+        pytest.param([], [], "`publish`, one call at a time | 200", id="no-comparison"),
+    ],
+)
+def test_the_readme_calls_only_a_measured_loss_a_loss(tmp_path, legacy, peers, last):
+    others = [row("peers", what, name, [100], theirs) for what, name, theirs in peers]
+    _, readme = written(run_of(program(LOOP, Cost(200, 1.0), legacy), *others), tmp_path)
+    assert readme.endswith(f"| {last} |\n\n")
+    assert ("other queues" in readme) == ("Redis" in last)
