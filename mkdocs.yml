@@ -107,6 +107,7 @@ nav:
       - Deploying: deploying.md
       - Upgrading: upgrading.md
       - Many processes: hub.md
+      - Several clusters: sharding.md
       - Web page: web.md
       - Monitoring: monitoring.md
       - Troubleshooting: failures.md
