@@ -121,6 +121,7 @@ nav:
       - Command line: cli.md
       - Queues: reference/transport.md
       - Values: reference/values.md
+      - Payloads: reference/payloads.md
       - Errors: reference/errors.md
       - Workers: reference/worker.md
       - Inbox: reference/inbox.md
