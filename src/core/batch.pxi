@@ -402,7 +402,7 @@ cdef class Batch:
     def single(self, StatementTexts texts not None, str lane not None, long long number, str name not None):
         """Return a `SingleProgram`, or None if the batch needs a `Program`. The arguments are those of `request`."""
         cdef SingleProgram program
-        if not self._is_single() or (self.claim_sets and texts.line_requests):
+        if not self._is_single() or (self.claim_sets and texts.state.serves_lines()):
             return None
         program = SingleProgram.__new__(SingleProgram)
         program.texts, program.names, program.sql = texts, [], []

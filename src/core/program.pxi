@@ -28,11 +28,6 @@ STATEMENTS = tuple([name.lower() for name in _Statement.__members__])
 cdef enum:
     # How many more groups a claim marks as claimable than it wants.
     EXTRA_GROUPS_TO_WAKE = 256
-    HIGHEST_PRIORITY = 4
-    # When a line has needed a request, this many more serve the lines too. That saves a second request after each ack.
-    LINE_REQUESTS = 16
-    # Else one does after this many replies, so that a busy worker asks for its groups too.
-    QUIET_REPLIES = 16
 
 
 def for_prefix(str text not None, str bounds not None):
@@ -47,7 +42,7 @@ cdef class StatementTexts:
     `operate` has those of admin operations, without `limit_old` if legacy workers cannot reach the queue. Each gets the
     common parameters up to the last one it names. `operations` has the names of each operation's statements, in order.
 
-    It also remembers what replies have said about the lines of limits, which decides the statements of the next claims.
+    The texts never change. Each client has its own instance, and `state` is that client's.
     """
 
     cdef list texts
@@ -55,16 +50,10 @@ cdef class StatementTexts:
     cdef dict operate
     cdef dict operations
     cdef dict statements
-    # How many more requests with claims serve the lines.
-    cdef int line_requests
-    # True if the last of them succeeded, so that the database has the objects of sql/queue/lines.sql.
-    cdef readonly bint has_line_objects
-    cdef int quiet_replies
-    # How many more publishes may leave out `outcome`, and until when (stored.pxi).
-    cdef int outcomes_to_skip
-    cdef double next_outcome_at
+    cdef ClientState state
 
     def __init__(self, dict statements, bint as_json, dict operate=None, dict operations=None):
+        self.state = ClientState()
         self.as_json = as_json
         self.statements = statements
         self.operations = operations or {}
@@ -78,21 +67,10 @@ cdef class StatementTexts:
         text, count = self.operate[name]
         return [text] + parameters[:count]
 
-    cdef object take_hint(self, object hint, bint found_too_few):
-        # Return the hint without what it says of limits. If the next group can be tried, there may be work for any claim.
-        if hint is None:
-            return None
-        if hint + 1 < GROUPS_WAIT:
-            self.line_requests = 0
-        elif hint + 1 >= TRY_NEXT or found_too_few:
-            self.line_requests = LINE_REQUESTS
-        elif not self.line_requests:
-            self.quiet_replies = (self.quiet_replies + 1) % QUIET_REPLIES
-            self.line_requests = self.quiet_replies == 0
-        priority = (hint + 1) % TIMER_DUE - 1
-        if hint + 1 >= TRY_NEXT:
-            priority = max(priority, HIGHEST_PRIORITY)
-        return priority + ((hint + 1) & TIMER_DUE)
+    @property
+    def has_line_objects(self):
+        """True if the client knows that the database has the objects of sql/queue/lines.sql."""
+        return self.state.has_line_objects
 
 
 cdef class Program:
@@ -318,7 +296,7 @@ cdef class Program:
         # Each statement has its first claim set, and the number of groups that it takes.
         choices = [(sets[0], _groups_wanted(sets)) for sets in shared.values()]
         wanted = sum([limit for _, limit in choices])
-        self.serves_lines = self.texts.line_requests > 0
+        self.serves_lines = self.texts.state.serves_lines()
         indexed = [first.group_filter[1] for first, _ in choices if first._kind() == "indexed"]
         if self.serves_lines or len(indexed) < len(choices):
             self._add(WAKE_DUE, [wanted + EXTRA_GROUPS_TO_WAKE])
@@ -376,12 +354,9 @@ cdef class Program:
         cdef dict asks = {}
         cdef list names = []
         cdef int statement
-        self.texts.line_requests -= 1
-        if not self.texts.has_line_objects:
+        if not self.texts.state.begin_line_request():
             for statement in range(M_RUNNING, LEAVING_DO + 1):
                 self._add(statement, [])
-        # The reply sets this again. If there is none, a restore may have removed the objects.
-        self.texts.has_line_objects = False
         for claims, count in choices:
             key = claims.min_priority, claims.group_filter or (None, '[""]')
             asks[key] = asks.get(key, 0) + count
@@ -469,8 +444,8 @@ cdef class Program:
         row = _result_row(slots[len(slots) - 1][0], request)
         if row[RESULT_NUMBER] != request.number:
             return None
-        row[RESULT_HINT] = self.texts.take_hint(row[RESULT_HINT], self._found_too_few(slots))
-        self.texts.has_line_objects |= self.serves_lines and not again
+        row[RESULT_HINT] = self.texts.state.take_hint(row[RESULT_HINT], self._found_too_few(slots))
+        self.texts.state.has_line_objects |= self.serves_lines and not again
         for request in self.requests:
             acks += request.ack_count
             others += request.other_count

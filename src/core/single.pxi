@@ -26,7 +26,7 @@ cdef class SingleProgram:
         cdef Reply reply = Reply.__new__(Reply)
         reply.lost_acks, reply.lost_others, reply.known_seqs, reply.claimed = set(), set(), {}, []
         last_seq, reply.time, hint = slots[-1][0]
-        reply.hint = self.texts.take_hint(hint, self.claims and not slots[-3])
+        reply.hint = self.texts.state.take_hint(hint, self.claims and not slots[-3])
         if self.publishes:
             reply.base = last_seq - 1
         if self.acks and not slots[1]:

@@ -1,9 +1,5 @@
 # StoredProgram: the short statements of common requests to rqlite (sql/queue/stored.sql).
 
-# While a client only publishes, it asks for the time and the hint once in this many seconds, or requests.
-cdef double OUTCOME_SECONDS = 0.5
-cdef int OUTCOME_REQUESTS = 64
-
 
 @cython.final
 cdef class StoredProgram(Program):
@@ -31,7 +27,6 @@ cdef class StoredProgram(Program):
 
     cdef int _publish_plain(self, Request request, double now) except -1:
         cdef Publish call = request.plain_publishes[0]
-        cdef StatementTexts texts = self.texts
         event = call.text if request.publish_count == 1 else None
         is_single = event is not None and _stays_text(call.group) and _stays_text(event)
         if is_single:
@@ -40,10 +35,8 @@ cdef class StoredProgram(Program):
         else:
             self._begin()
             self._publish()
-        if not texts.outcomes_to_skip or now >= texts.next_outcome_at:
-            texts.outcomes_to_skip, texts.next_outcome_at = OUTCOME_REQUESTS, now + OUTCOME_SECONDS
+        if not self.texts.state.skips_outcome(now):
             return self._add(OUTCOME, [self.lane])
-        texts.outcomes_to_skip -= 1
         self.insert_slot = len(self.sql) - 2
         return 0 if is_single else self._add(SINGLE_END, [])
 
@@ -105,8 +98,8 @@ def shortest_program(StatementTexts texts not None, Request request not None, do
         program._publish_plain(request, now)
         return program
     # This client does more than publish, so its claims may wait for the next hint.
-    texts.outcomes_to_skip = 0
-    if is_plain and _is_one_ack_or_claim(request) and not (request.claims and texts.line_requests):
+    texts.state.outcomes_to_skip = 0
+    if is_plain and _is_one_ack_or_claim(request) and not (request.claims and texts.state.serves_lines()):
         program = _stored_program(texts, request)
         program._ack_and_claim(request)
         return program

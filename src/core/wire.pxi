@@ -20,6 +20,10 @@ cdef enum:
     SKIP = 1
     REPLACE = 2
 
+# The statements of claims know the priorities from 0 to this one.
+cdef enum:
+    HIGHEST_PRIORITY = 4
+
 # The hint of a reply is the highest priority that may have work, or -1. The fragment extra_hint adds these to it.
 cdef enum:
     TIMER_DUE = 1024

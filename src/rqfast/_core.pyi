@@ -463,9 +463,13 @@ class AdminOperation(Operation[_R]):
     ) -> None: ...
 
 @final
+class ClientState: ...
+
+@final
 class StatementTexts:
     as_json: bool
-    has_line_objects: bool
+    @property
+    def has_line_objects(self) -> bool: ...
     def __init__(
         self,
         statements: dict[str, str],
