@@ -401,35 +401,7 @@ cdef class Batch:
 
     def single(self, StatementTexts texts not None, str lane not None, long long number, str name not None):
         """Return a `SingleProgram`, or None if the batch needs a `Program`. The arguments are those of `request`."""
-        cdef SingleProgram program
-        if not self._is_single() or (self.claim_sets and texts.state.serves_lines()):
-            return None
-        program = SingleProgram.__new__(SingleProgram)
-        program.texts, program.names, program.sql = texts, [], []
-        if self.publishes:
-            program._publish(self.publishes[0])
-            return program
-        program._add(CLOCK_STEP, [0.0, 2 if self.claim_sets else 0, 0.0])
-        if self.acks:
-            program._ack(self.acks[0])
-        if self.claim_sets:
-            self._name_claims(lane, number, name)
-            program._claim(self.claim_sets[0])
-        program._add(SINGLE_END, [])
-        program._add(SINGLE_OUTCOME, [])
-        return program
-
-    cdef bint _is_single(self):
-        cdef ClaimSet claims
-        if (self.others or self.transactions or self.has_options or self.admin is not None or self.cleanup_priority is not None
-                or len(self.acks) + len(self.publishes) > 1 or len(self.claim_sets) > 1):
-            return False
-        if self.acks and (<Settlement>self.acks[0]).lease._run_id:
-            return False
-        if not self.claim_sets:
-            return True
-        claims = self.claim_sets[0]
-        return not (self.publishes or claims.run or claims.min_priority)
+        return _single_program(self, texts, lane, number, name)
 
     cdef int _add_settlements(self, Request request) except -1:
         cdef Settlement call

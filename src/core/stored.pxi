@@ -87,46 +87,6 @@ cdef class StoredProgram(Program):
         return slots
 
 
-def shortest_program(StatementTexts texts not None, Request request not None, double now):
-    """Return the program that costs rqlite least for this request. `now` is an estimate of the queue's time."""
-    cdef StoredProgram program
-    cdef bint is_plain = not (
-        request.other_count or request.has_options or request.after_claims or request.needed_acks
-        or request.outcome is not None or request.cleanup_priority is not None)
-    if is_plain and request.publish_count and not (request.ack_count or request.claims):
-        program = _stored_program(texts, request)
-        program._publish_plain(request, now)
-        return program
-    # This client does more than publish, so its claims may wait for the next hint.
-    texts.state.outcomes_to_skip = 0
-    if is_plain and _is_one_ack_or_claim(request) and not (request.claims and texts.state.serves_lines()):
-        program = _stored_program(texts, request)
-        program._ack_and_claim(request)
-        return program
-    return merge(texts, [request])
-
-
-cdef StoredProgram _stored_program(StatementTexts texts, Request request):
-    cdef StoredProgram program = StoredProgram.__new__(StoredProgram)
-    program._start(texts, [request])
-    program.timed = []
-    return program
-
-
-cdef bint _is_one_ack_or_claim(Request request) except -1:
-    cdef ClaimSet claim
-    if request.publish_count or request.ack_count > 1 or request.acks_runs or len(request.claims) > 1:
-        return False
-    if request.ack_count:
-        _, token, group = request.ack_rows[0]
-        if not (_stays_text(token) and _stays_text(group)):
-            return False
-    if not request.claims:
-        return request.ack_count == 1
-    claim = request.claims[0]
-    return claim.limit == 1 and not (claim.run or claim.min_priority)
-
-
 cdef bint _stays_text(str parameter) except -1:
     # rqlite turns a parameter such as x'61' into a blob, even with spaces around it.
     return not parameter.rstrip().endswith("'")
