@@ -23,7 +23,7 @@ cdef list _unpacked_leases(list rows, object lock_expiry):
     for row in rows:
         if type(row) is list and len(<list>row) == 3:
             small, event, published_at = <list>row
-            row = _lease_row(_json_list(small, 9, "a claimed row"), event, published_at, lock_expiry)
+            row = _lease_row(_json_list(small, SMALL_FIELDS, "a claimed row"), event, published_at, lock_expiry)
         found.append(row)
     return found
 
@@ -37,7 +37,7 @@ cdef list _unpacked_runs(list rows, object lock_expiry):
             found.append(row)
             continue
         small, event, published_at, followers = <list>row
-        head = _lease_row(_json_list(small, 9, "a claimed row"), event, published_at, lock_expiry)
+        head = _lease_row(_json_list(small, SMALL_FIELDS, "a claimed row"), event, published_at, lock_expiry)
         head.insert(DUE, 0)
         _check_run_row(head)
         found.append(head)
@@ -64,7 +64,7 @@ cdef int _add_followers(list rows, list head, object text) except -1:
 
 cdef list _taken_lease(object text, object lock_expiry):
     # The same for a value of the view `taken`.
-    *small, event, seconds, rest = _json_list(text, 12, "a claimed row")
+    *small, event, seconds, rest = _json_list(text, SMALL_FIELDS + 3, "a claimed row")
     return _lease_row(small, event, _exact_time(seconds, rest), lock_expiry)
 
 

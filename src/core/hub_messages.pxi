@@ -74,16 +74,16 @@ def decode_request(list fields not None):
     if "\0" in request.lane:
         # SQLite would end the name there, and it could be the lane of another client.
         raise ValueError("the name of the lane has a NUL character")
-    request.settled_seqs = {row[0] for row in (acks or []) + (others or [])}
+    request.settled_seqs = {row[LEASE_SEQ] for row in (acks or []) + (others or [])}
     request.ack_rows, request.ack_count = acks, len(acks or ())
     for row in acks or ():
-        if type(row[0]) is not int or type(row[1]) is not str or type(row[2]) is not str:
+        if type(row[LEASE_SEQ]) is not int or type(row[LEASE_TOKEN]) is not str or type(row[LEASE_GROUP]) is not str:
             raise ValueError("the rows of the acks are not what they should be")
     request.others, request.other_count = _text(others), len(others or ())
     request.settled_groups = None if settled is None else {row[0]: 0 for row in settled}
     request.low, request.high = low, high
     request.acks_runs, request.settles_runs, request.buries, request.defers = flags
-    request.touched_runs = [row[1] for row in (acks or []) + (others or []) if _run_id_of(row[1])]
+    request.touched_runs = [row[LEASE_TOKEN] for row in (acks or []) + (others or []) if _run_id_of(row[LEASE_TOKEN])]
     request.refunds = any([_is_unused(row) for row in others or ()])
     request.publish_count = len(publishes or ())
     request.priorities = dict(groups or ())
@@ -95,8 +95,9 @@ def decode_request(list fields not None):
         raise ValueError("the range of the settlements is not what it should be")
     for row in publishes or ():
         is_long = request.has_options and len(row) == LONG_ROW
-        if not is_long and len(row) != (FULL_ROW if request.has_options else PLAIN_ROW) or row[0] not in request.priorities or (
-                request.has_options and row[TIED_ACK] is not None and not 0 <= row[TIED_ACK] < request.ack_count):
+        if (not is_long and len(row) != (FULL_ROW if request.has_options else PLAIN_ROW)
+                or row[PUBLISHED_GROUP] not in request.priorities
+                or (request.has_options and row[TIED_ACK] is not None and not 0 <= row[TIED_ACK] < request.ack_count)):
             raise ValueError("the rows of the messages are not what they should be")
         if is_long:
             request.if_waiting = max(request.if_waiting, row[IF_WAITING])
@@ -114,11 +115,11 @@ def decode_request(list fields not None):
         one.group_filter = None if only is None else tuple(only)
         one.token = token
         one.claims = []
-        if (f":{request.lane}.{request.number}." not in one.token or not 0 <= one.min_priority < 5
+        if (f":{request.lane}.{request.number}." not in one.token or not 0 <= one.min_priority <= HIGHEST_PRIORITY
                 or (is_ahead and (one.run or not one.is_ahead))
                 or not 0 < one.limit <= MOST_CLAIMED or (one.group_filter is not None and len(one.group_filter) != 2)):
             raise ValueError("a claim is not what it should be")
-        if one.group_filter is not None and not _is_list_of_names(_loads(one.group_filter[1])):
+        if one.group_filter is not None and not _is_list_of_names(_loads(one._chosen())):
             raise ValueError("the groups of a claim are not what they should be")
         hash(one._key())
         request.claims.append(one)

@@ -1,85 +1,10 @@
 # Program: the statements of one transaction, made from the requests of one or more lanes. Only a hub merges several.
 
-# The statements of sql/queue/ that the core sends.
-cpdef enum _Statement:
-    LANE_STEP, LANE_STEP_PUBLISHING, CLOCK_STEP, ACK_VERDICT, GUARD, ACK_DELETE, SETTLE_VERDICT
-    DEAD_INSERT, DEAD_DELETE, SETTLE_APPLY, GROUPS_READY, GROUPS_DRAIN, PUBLISH_PLAIN, PUBLISH_GROUPS
-    DEDUP_PRUNE, DEDUP_TAKE, DEDUP_GUARD, PUBLISH_FULL, PUBLISH_FULL_GROUPS, DEDUP_SEQS, DEDUP_SEQS_AGAIN
-    PUBLISH_BOUND, PUBLISH_BOUND_EVENTS
-    PUBLISH_WAITING, PUBLISH_EXPIRES, PUBLISH_TIMER, WAKE_DUE
-    # `Program._serve_lines` sends all from M_RUNNING to LEAVING_DO.
-    M_RUNNING, OCCUPIED, ROOM, LIMIT_CLAIM_DROP, LIMIT_CLAIM, LIMIT_REFUSE_DROP, LIMIT_REFUSE, LIMIT_FREE_DROP, LIMIT_FREE
-    G_LINE, OPENING, OPENING_DO, LEAVING, LEAVING_DO
-    LINE_PICK, LINE_GATHER, LINE_OPEN, LINE_CLOSE, ASK_PASSED, ASK_LIST, ASK_PREFIX, ASK_INDEXED, ASK_END
-    LIMIT_REFUND, TURN_REFUND, CLAIM_SURPLUS_REFUND, CLAIM_SURPLUS
-    CLAIM_ANY, CLAIM_1, CLAIM_2, CLAIM_3, CLAIM_4, CLAIM_HEADS, CLAIM_READ, TIDY, TIDY_HIGH
-    OUTCOME, OUTCOME_HIGH, OUTCOME_AGAIN
-    FOLLOWERS_END, RUN_START, RUN_PICK, RUN_CLAIM, RUN_CLAIM_LEASES, RUN_READ
-    RUN_LEASES, RUN_ORDERED_VERDICT, RUN_ORDERED_DELETE, RUN_ACKS, RUN_ACK_VERDICT, RUN_SETTLE_VERDICT, RUN_REST, RUN_EXTEND
-    CLAIM_LIST, CLAIM_PREFIX, WAKE_INDEXED, CLAIM_INDEXED, CLAIM_INDEXED_HIGH
-    RETURNED_EXPIRE, RETURNED_DELETE
-    LANES_STEP, LANES_CLAIM_HEADS, LANES_LOST
-    SINGLE_CLOCK, SINGLE_PUBLISH, SINGLE_GROUP, SINGLE_ACK, SINGLE_END, SINGLE_OUTCOME
-    STORED_MESSAGE, STORED_PUBLISH, STORED_ACK, STORED_ACK_FIRST, STORED_TURN
-    STORED_CLAIM_ANY, STORED_CLAIM_LIST, STORED_CLAIM_PREFIX, STORED_CLAIM_INDEXED
 
-STATEMENTS = tuple([name.lower() for name in _Statement.__members__])
-
-cdef enum:
-    # How many more groups a claim marks as claimable than it wants.
-    EXTRA_GROUPS_TO_WAKE = 256
-
-
-def for_prefix(str text not None, str bounds not None):
-    """Return a statement with the length of a prefix as a number, without which SQLite would not use its index."""
-    return text.replace("length(?3->>0)", str(len(_loads(bounds)[0])))
-
-
-@cython.final
-cdef class StatementTexts:
-    """The SQL statements of one queue, as plain text for SQLite or as encoded JSON for HTTP.
-
-    `operate` has those of admin operations, without `limit_old` if legacy workers cannot reach the queue. Each gets the
-    common parameters up to the last one it names. `operations` has the names of each operation's statements, in order.
-
-    The texts never change. Each client has its own instance, and `state` is that client's.
-    """
-
-    cdef list texts
-    cdef readonly bint as_json
-    cdef dict operate
-    cdef dict operations
-    cdef dict statements
-    cdef ClientState state
-
-    def __init__(self, dict statements, bint as_json, dict operate=None, dict operations=None):
-        self.state = ClientState()
-        self.as_json = as_json
-        self.statements = statements
-        self.operations = operations or {}
-        self.texts = [_Fragment(_dumps(statements[name])) if as_json else statements[name] for name in STATEMENTS]
-        self.operate = {
-            name: (_Fragment(_dumps(text)) if as_json else text, max(map(int, re.findall(r"\?(\d)", text)), default=0))
-            for name, text in (statements | operate if operate else {}).items()
-        }
-
-    cdef list operation(self, str name, list parameters):
-        text, count = self.operate[name]
-        return [text] + parameters[:count]
-
-    @property
-    def has_line_objects(self):
-        """True if the client knows that the database has the objects of sql/queue/lines.sql."""
-        return self.state.has_line_objects
-
-
-cdef class Program:
+cdef class Program(StatementList):
     """The statements of one transaction, for one or more requests."""
 
     cdef readonly list requests
-    cdef readonly list names
-    cdef StatementTexts texts
-    cdef list sql
     cdef str lane
     cdef Py_ssize_t dedup_slot
     cdef str dedup_ids
@@ -88,39 +13,11 @@ cdef class Program:
     cdef bint serves_lines
 
     cdef int _start(self, StatementTexts texts, list requests) except -1:
-        self.texts = texts
+        self._start_empty(texts)
         self.requests = requests
-        self.names = []
-        self.sql = []
         self.lane = (<Request>requests[0]).lane
         self.dedup_slot = -1
         self.claim_slots = []
-        return 0
-
-    def statements(self, double now):
-        """Return the statements, each as [text, *parameters].
-
-        Only `now` changes from call to call. So a repeated request is the same one, but its times count from when it is
-        applied.
-        """
-        (<list>self.sql[0])[3 if len(self.requests) == 1 else 2] = now
-        (<list>self.sql[1])[1] = now
-        return self.sql
-
-    cdef int _add(self, int statement, list parameters) except -1:
-        self.names.append(STATEMENTS[statement])
-        self.sql.append([self.texts.texts[statement]] + parameters)
-        return 0
-
-    cdef int _add_indexed(self, int statement, list parameters) except -1:
-        # The third parameter has the bounds of the prefix.
-        name = STATEMENTS[statement]
-        return self._add_all([(name, [for_prefix(self.texts.statements[name], parameters[2])] + parameters)])
-
-    cdef int _add_all(self, list statements) except -1:
-        for name, statement in statements:
-            self.names.append(name)
-            self.sql.append(statement)
         return 0
 
     # -- the parts ----------------------------------------------------------------------------------------
@@ -134,15 +31,15 @@ cdef class Program:
             steps.append((request.lane, request.number, before))
             before += request.publish_count
             if request.claims or request.before_publishes is not None:
-                turns = 2
+                turns = CLAIM_TURNS
             if request.defers:
                 # Put a deferred message behind all that are due, even if the clock did not move.
                 least = 1e-6
         if len(self.requests) == 1:
-            self._add(LANE_STEP_PUBLISHING if before else LANE_STEP, [request.lane, request.number, 0.0])
+            self._add_timed(LANE_STEP_PUBLISHING if before else LANE_STEP, [request.lane, request.number, 0.0])
         else:
-            self._add(LANES_STEP, [_json(steps), 0.0])
-        self._add(CLOCK_STEP, [0.0, turns, least])
+            self._add_timed(LANES_STEP, [_json(steps), 0.0])
+        self._add_timed(CLOCK_STEP, [0.0, turns, least])
         return 0
 
     cdef int _settle(self) except -1:
@@ -205,7 +102,7 @@ cdef class Program:
     cdef int _ack(self, list acks, str groups) except -1:
         # None keeps the position of an ack that other statements apply.
         cdef Request request
-        seqs = _json([None if row is None else row[0] for row in acks])
+        seqs = _json([None if row is None else row[LEASE_SEQ] for row in acks])
         self._add(ACK_VERDICT, [seqs, self.lane, _by_token(acks)])
         if any([request.acks_runs for request in self.requests]):
             rows = _json(acks)
@@ -215,10 +112,10 @@ cdef class Program:
 
     cdef int _ack_with_ordered(self, Request request, str groups) except -1:
         cdef dict runs = request.ordered_runs
-        cdef list others = [None if row[1] in runs else row for row in request.ack_rows]
+        cdef list others = [None if row[LEASE_TOKEN] in runs else row for row in request.ack_rows]
         if any(others):
             self._ack(others, groups)
-        seqs = _json([row[0] if row[1] in runs else None for row in request.ack_rows])
+        seqs = _json([row[LEASE_SEQ] if row[LEASE_TOKEN] in runs else None for row in request.ack_rows])
         self._add(RUN_ORDERED_VERDICT, [seqs, self.lane, _json(runs)])
         self._add(RUN_ORDERED_DELETE, [seqs, self.lane])
         return self._add(RUN_LEASES, [_json(request.whole_runs)]) if request.whole_runs else 0
@@ -297,7 +194,7 @@ cdef class Program:
         choices = [(sets[0], _groups_wanted(sets)) for sets in shared.values()]
         wanted = sum([limit for _, limit in choices])
         self.serves_lines = self.texts.state.serves_lines()
-        indexed = [first.group_filter[1] for first, _ in choices if first._kind() == "indexed"]
+        indexed = [first._chosen() for first, _ in choices if first._kind() == "indexed"]
         if self.serves_lines or len(indexed) < len(choices):
             self._add(WAKE_DUE, [wanted + EXTRA_GROUPS_TO_WAKE])
         for bounds in dict.fromkeys(indexed):
@@ -329,24 +226,6 @@ cdef class Program:
         self.claim_slots.append((len(self.sql), [claim]))
         self._add(RUN_CLAIM, [claim.token])
         return self._add(RUN_CLAIM_LEASES, [claim.token, int(claim.depth == 0)])
-
-    cdef int _choose_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
-        self._stamp_groups(claims, count)
-        if claims.is_ahead:
-            self._add(CLAIM_SURPLUS_REFUND, [AHEAD_BYTES // count, claims.visibility])
-            self._add(CLAIM_SURPLUS, [AHEAD_BYTES // count, claims.visibility])
-        return 0
-
-    cdef int _stamp_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
-        kind = claims._kind()
-        if kind is None:
-            return self._add(CLAIM_ANY + claims.min_priority, [count, claims.visibility])
-        parameters = [count, claims.visibility, claims.group_filter[1], claims.min_priority]
-        if kind != "indexed":
-            return self._add(CLAIM_LIST if kind == "list" else CLAIM_PREFIX, parameters)
-        if claims.min_priority:
-            return self._add_indexed(CLAIM_INDEXED_HIGH, parameters)
-        return self._add_indexed(CLAIM_INDEXED, parameters[:3])
 
     cdef int _serve_lines(self, list choices, Py_ssize_t wanted) except -1:
         # See sql/queue/lines.sql.
@@ -533,10 +412,10 @@ cdef str _by_token(list acks):
     cdef dict tokens = {}, groups = None
     token = None
     for row in filter(None, acks):
-        if row[1] is not token:
-            token = row[1]
+        if row[LEASE_TOKEN] is not token:
+            token = row[LEASE_TOKEN]
             groups = tokens.setdefault(token, {})
-        groups[row[0]] = row[2]
+        groups[row[LEASE_SEQ]] = row[LEASE_GROUP]
     return (<bytes>_dumps(tokens, option=orjson.OPT_NON_STR_KEYS)).decode()
 
 
@@ -580,12 +459,13 @@ cdef Reply _reply(list row, Py_ssize_t before, set lost_acks, set lost_others, d
 
 cdef list _result_row(row, Request request):
     # Return n, base, lost acks, other lost settlements, t, hint. Admin operations define their own row.
-    if type(row) is not list or len(<list>row) != (6 if request.is_admin else 3 if request.outcome is None else 4):
+    cdef Py_ssize_t columns = ADMIN_COLUMNS if request.is_admin else OUTCOME_COLUMNS + (request.outcome is not None)
+    if type(row) is not list or len(<list>row) != columns:
         raise MalformedReply("the lane's row is not what it should be")
     if request.is_admin:
         found = <list>row
     else:
-        found = _json_list(row[0], 4, "the lane's row") + (<list>row)[1:]
+        found = _json_list(row[0], PACKED_RESULTS, "the lane's row") + (<list>row)[1:]
     if type(found[RESULT_NUMBER]) is not int or type(found[RESULT_TIME]) not in (int, float):
         raise MalformedReply("the lane's row is not what it should be")
     hint = found[RESULT_HINT]

@@ -21,6 +21,10 @@ cdef class ClaimSet:
     cdef object _kind(self):
         return None if self.group_filter is None else self.group_filter[0]
 
+    cdef object _chosen(self):
+        # The names of the groups, or the bounds of their prefix, as JSON.
+        return None if self.group_filter is None else self.group_filter[1]
+
     cdef Py_ssize_t _groups(self):
         return (self.runs or 1) if self.run else self.limit
 

@@ -10,11 +10,11 @@ cdef SingleProgram _single_program(Batch batch, StatementTexts texts, str lane, 
     if not _fits_single(batch, texts.state):
         return None
     program = SingleProgram.__new__(SingleProgram)
-    program.texts, program.names, program.sql = texts, [], []
+    program._start_empty(texts)
     if batch.publishes:
         program._publish(batch.publishes[0])
         return program
-    program._add(CLOCK_STEP, [0.0, 2 if batch.claim_sets else 0, 0.0])
+    program._add_timed(CLOCK_STEP, [0.0, CLAIM_TURNS if batch.claim_sets else 0, 0.0])
     if batch.acks:
         program._ack(batch.acks[0])
     if batch.claim_sets:
@@ -56,7 +56,6 @@ def shortest_program(StatementTexts texts not None, Request request not None, do
 cdef StoredProgram _stored_program(StatementTexts texts, Request request):
     cdef StoredProgram program = StoredProgram.__new__(StoredProgram)
     program._start(texts, [request])
-    program.timed = []
     return program
 
 

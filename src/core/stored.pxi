@@ -5,25 +5,14 @@
 cdef class StoredProgram(Program):
     """A `Program` for plain publishes, or for one ack, the claim of one message, or both."""
 
-    # The statements whose third parameter is the time. It is empty if the program begins like a general one.
-    cdef list timed
     cdef double now
     # The statement that inserts the messages, if the program ends without `outcome`. Else None.
     cdef readonly object insert_slot
 
     def statements(self, double now):
-        """Return the statements, like `Program.statements`."""
+        """Return the statements, like `StatementList.statements`."""
         self.now = now
-        if not self.timed:
-            return Program.statements(self, now)
-        for statement in self.timed:
-            statement[3] = now
-        return self.sql
-
-    cdef int _add_timed(self, int statement, list parameters) except -1:
-        self._add(statement, parameters)
-        self.timed.append(self.sql[-1])
-        return 0
+        return self._at(now)
 
     cdef int _publish_plain(self, Request request, double now) except -1:
         cdef Publish call = request.plain_publishes[0]
@@ -37,6 +26,7 @@ cdef class StoredProgram(Program):
             self._publish()
         if not self.texts.state.skips_outcome(now):
             return self._add(OUTCOME, [self.lane])
+        # In both cases, one statement for the groups follows the last insert.
         self.insert_slot = len(self.sql) - 2
         return 0 if is_single else self._add(SINGLE_END, [])
 
@@ -53,8 +43,7 @@ cdef class StoredProgram(Program):
         claim = request.claims[0]
         # `replies` moves the lease to the first slot, because the last one has the outcome.
         self.claim_slots.append((0, request.claims))
-        kind = claim._kind()
-        groups = None if kind is None else claim.group_filter[1]
+        kind, groups = claim._kind(), claim._chosen()
         parameters = [claim.token, claim.visibility, groups, self.lane]
         if kind == "indexed":
             self._add_indexed(WAKE_INDEXED, [1 + EXTRA_GROUPS_TO_WAKE, None, groups])
@@ -77,13 +66,13 @@ cdef class StoredProgram(Program):
                 slots[-1] = [[_json([request.number, last_seq - request.publish_count, None, None]), self.now, None]]
         elif slots[-1] and not request.publish_count:
             row = slots[-1][0]
-            if len(row) != 2 + len(request.claims) or type(row[1]) not in (int, float):
+            if len(row) != STORED_LEASE + len(request.claims) or type(row[STORED_TIME]) not in (int, float):
                 raise MalformedReply("the lane's row is not what it should be")
-            number, lost, hint = _json_list(row[0], 3, "the lane's row")
-            slots[-1] = [[_json([number, None, lost, None]), row[1], hint]]
+            number, lost, hint = _json_list(row[STORED_RESULTS], 3, "the lane's row")
+            slots[-1] = [[_json([number, None, lost, None]), row[STORED_TIME], hint]]
             if request.claims:
-                until = row[1] + (<ClaimSet>request.claims[0]).visibility
-                slots[0] = [] if row[2] is None else [_taken_lease(row[2], until)]
+                until = row[STORED_TIME] + (<ClaimSet>request.claims[0]).visibility
+                slots[0] = [] if row[STORED_LEASE] is None else [_taken_lease(row[STORED_LEASE], until)]
         return slots
 
 

@@ -24,6 +24,10 @@ cdef enum:
 cdef enum:
     HIGHEST_PRIORITY = 4
 
+# A transaction with claims moves the queue's turn by this much.
+cdef enum:
+    CLAIM_TURNS = 2
+
 # The hint of a reply is the highest priority that may have work, or -1. The fragment extra_hint adds these to it.
 cdef enum:
     TIMER_DUE = 1024
@@ -73,9 +77,13 @@ ROWS = {
     "share": ("lane", "acks_from", "acks_to", "others_from", "others_to"),
 }
 
+cdef Py_ssize_t LEASE_SEQ = ROWS["lease"].index("seq")
+cdef Py_ssize_t LEASE_TOKEN = ROWS["lease"].index("token")
+cdef Py_ssize_t LEASE_GROUP = ROWS["lease"].index("group")
 cdef Py_ssize_t SETTLE_OP = ROWS["settle"].index("op")
 cdef Py_ssize_t SETTLE_ARGUMENT = ROWS["settle"].index("argument")
 cdef Py_ssize_t UNSEEN_RETRY = len(ROWS["retry"])
+cdef Py_ssize_t PUBLISHED_GROUP = ROWS["publish"].index("group")
 cdef Py_ssize_t PUBLISHED_EVENT = ROWS["publish"].index("event")
 cdef Py_ssize_t DEDUP_ID = ROWS["publish"].index("dedup_id")
 cdef Py_ssize_t TIED_ACK = ROWS["publish"].index("ack")
@@ -86,6 +94,25 @@ cdef Py_ssize_t PLAIN_ROW = ROWS["publish"].index("rank")
 cdef Py_ssize_t FULL_ROW = IF_WAITING
 cdef Py_ssize_t LONG_ROW = len(ROWS["publish"])
 
+# The headers `parameters` of the statements in which the core looks up a parameter. A test compares them with the files.
+PARAMETERS = {
+    # Each time these are sent, they get a new `now`.
+    "lane_step": ("lane", "number", "now"),
+    "lane_step_publishing": ("lane", "number", "now"),
+    "lanes_step": ("requests", "now"),
+    "clock_step": ("now", "turns", "least_step"),
+    "single_clock": ("now",),
+    "stored_message": ("group_id", "event", "now"),
+    "stored_publish": ("lane", "number", "now", "group_id", "priority"),
+    "stored_ack": ("lane", "number", "now", "seq", "token", "group_id"),
+    "stored_ack_first": ("lane", "number", "now", "seq", "token", "group_id"),
+    "stored_turn": ("_", "_", "now"),
+    # All statements with the fragment has_prefix have `bounds` at the same position as this one.
+    "claim_indexed": ("count", "visibility", "bounds"),
+}
+
+cdef Py_ssize_t BOUNDS = PARAMETERS["claim_indexed"].index("bounds")
+
 # The stored fields of a message, in the order in which all reads return them (the fragment `fields`).
 FIELDS = ("seq", "group_id", "event", "rank", "headers", "published_at", "key")
 
@@ -95,6 +122,8 @@ cdef enum:
     ATTEMPTS, LOCK_EXPIRY, PRIORITY, TURN, MESSAGE_EXPIRY, CLAIMED_FIELDS
     # The rows of a run have the due time before it, or their place in the run. Both give the order within a rank.
     DUE = MESSAGE_EXPIRY
+    # The length of the JSON list that `_lease_row` unpacks.
+    SMALL_FIELDS = 9
 
 # The result of the statement `outcome`, with its JSON list unpacked. Only requests on user tables have an answer.
 cdef enum:
@@ -102,3 +131,11 @@ cdef enum:
     # `operate_outcome` has these instead of the lost settlements.
     RESULT_DONE = RESULT_LOST_ACKS
     RESULT_UPTO = RESULT_LOST_OTHERS
+    # The length of that JSON list. The time and the hint follow it. `operate_outcome` has a column for each field.
+    PACKED_RESULTS = RESULT_TIME
+    OUTCOME_COLUMNS = 3
+    ADMIN_COLUMNS = RESULT_HINT + 1
+
+# The row of the fragment stored_outcome. Only that of a claim has the last column.
+cdef enum:
+    STORED_RESULTS, STORED_TIME, STORED_LEASE

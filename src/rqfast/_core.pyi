@@ -32,6 +32,7 @@ FIELDS: Final[tuple[str, ...]]
 MAX_EVENT_SIZE: Final[int]
 CONSTANTS: Final[dict[str, int | str]]
 ROWS: Final[dict[str, tuple[str, ...]]]
+PARAMETERS: Final[dict[str, tuple[str, ...]]]
 
 @final
 class JsonText:
@@ -507,10 +508,13 @@ class Reply:
     answer: Any
 
 @disjoint_base
-class Program:
-    requests: list[Request]
+class StatementList:
     names: list[str]
     def statements(self, now: float) -> list[list[Any]]: ...
+
+@disjoint_base
+class Program(StatementList):
+    requests: list[Request]
     def reread_statements(self) -> list[tuple[int, list[Any]]]: ...
     def general_slots(self, slots: list[list[Any] | None], results: list[Any]) -> list[list[Any] | None]: ...
     def replies(self, slots: Sequence[list[Any] | None], again: bool = False) -> list[Reply] | None: ...
@@ -522,9 +526,7 @@ class StoredProgram(Program):
 def shortest_program(texts: StatementTexts, request: Request, now: float) -> Program: ...
 
 @final
-class SingleProgram:
-    names: list[str]
-    def statements(self, now: float) -> list[list[Any]]: ...
+class SingleProgram(StatementList):
     def replies(self, slots: list[list[Any]]) -> list[Reply]: ...
 
 @final

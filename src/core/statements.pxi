@@ -1,0 +1,149 @@
+# The statements of a queue, and the list of them that each form of a program fills.
+
+# The statements of sql/queue/ that the core sends.
+cpdef enum _Statement:
+    LANE_STEP, LANE_STEP_PUBLISHING, CLOCK_STEP, ACK_VERDICT, GUARD, ACK_DELETE, SETTLE_VERDICT
+    DEAD_INSERT, DEAD_DELETE, SETTLE_APPLY, GROUPS_READY, GROUPS_DRAIN, PUBLISH_PLAIN, PUBLISH_GROUPS
+    DEDUP_PRUNE, DEDUP_TAKE, DEDUP_GUARD, PUBLISH_FULL, PUBLISH_FULL_GROUPS, DEDUP_SEQS, DEDUP_SEQS_AGAIN
+    PUBLISH_BOUND, PUBLISH_BOUND_EVENTS
+    PUBLISH_WAITING, PUBLISH_EXPIRES, PUBLISH_TIMER, WAKE_DUE
+    # `Program._serve_lines` sends all from M_RUNNING to LEAVING_DO.
+    M_RUNNING, OCCUPIED, ROOM, LIMIT_CLAIM_DROP, LIMIT_CLAIM, LIMIT_REFUSE_DROP, LIMIT_REFUSE, LIMIT_FREE_DROP, LIMIT_FREE
+    G_LINE, OPENING, OPENING_DO, LEAVING, LEAVING_DO
+    LINE_PICK, LINE_GATHER, LINE_OPEN, LINE_CLOSE, ASK_PASSED, ASK_LIST, ASK_PREFIX, ASK_INDEXED, ASK_END
+    LIMIT_REFUND, TURN_REFUND, CLAIM_SURPLUS_REFUND, CLAIM_SURPLUS
+    CLAIM_ANY, CLAIM_1, CLAIM_2, CLAIM_3, CLAIM_4, CLAIM_HEADS, CLAIM_READ, TIDY, TIDY_HIGH
+    OUTCOME, OUTCOME_HIGH, OUTCOME_AGAIN
+    FOLLOWERS_END, RUN_START, RUN_PICK, RUN_CLAIM, RUN_CLAIM_LEASES, RUN_READ
+    RUN_LEASES, RUN_ORDERED_VERDICT, RUN_ORDERED_DELETE, RUN_ACKS, RUN_ACK_VERDICT, RUN_SETTLE_VERDICT, RUN_REST, RUN_EXTEND
+    CLAIM_LIST, CLAIM_PREFIX, WAKE_INDEXED, CLAIM_INDEXED, CLAIM_INDEXED_HIGH
+    RETURNED_EXPIRE, RETURNED_DELETE
+    LANES_STEP, LANES_CLAIM_HEADS, LANES_LOST
+    SINGLE_CLOCK, SINGLE_PUBLISH, SINGLE_GROUP, SINGLE_ACK, SINGLE_END, SINGLE_OUTCOME
+    STORED_MESSAGE, STORED_PUBLISH, STORED_ACK, STORED_ACK_FIRST, STORED_TURN
+    STORED_CLAIM_ANY, STORED_CLAIM_LIST, STORED_CLAIM_PREFIX, STORED_CLAIM_INDEXED
+
+STATEMENTS = tuple([name.lower() for name in _Statement.__members__])
+# For each statement, the position of `now` in [text, *parameters], or None.
+cdef tuple NOW_POSITIONS = tuple([
+    1 + PARAMETERS[name].index("now") if "now" in PARAMETERS.get(name, ()) else None for name in STATEMENTS])
+# How the fragment has_prefix reads the length of the prefix, which is the first of the bounds.
+cdef str PREFIX_LENGTH = f"length(?{1 + BOUNDS}->>0)"
+
+cdef enum:
+    # How many more groups a claim marks as claimable than it wants.
+    EXTRA_GROUPS_TO_WAKE = 256
+
+
+def for_prefix(str text not None, str bounds not None):
+    """Return a statement with the length of a prefix as a number, without which SQLite would not use its index."""
+    return text.replace(PREFIX_LENGTH, str(len(_loads(bounds)[0])))
+
+
+@cython.final
+cdef class StatementTexts:
+    """The SQL statements of one queue, as plain text for SQLite or as encoded JSON for HTTP.
+
+    `operate` has those of admin operations, without `limit_old` if legacy workers cannot reach the queue. Each gets the
+    common parameters up to the last one it names. `operations` has the names of each operation's statements, in order.
+
+    The texts never change. Each client has its own instance, and `state` is that client's.
+    """
+
+    cdef list texts
+    cdef readonly bint as_json
+    cdef dict operate
+    cdef dict operations
+    cdef dict statements
+    cdef ClientState state
+
+    def __init__(self, dict statements, bint as_json, dict operate=None, dict operations=None):
+        self.state = ClientState()
+        self.as_json = as_json
+        self.statements = statements
+        self.operations = operations or {}
+        self.texts = [_Fragment(_dumps(statements[name])) if as_json else statements[name] for name in STATEMENTS]
+        self.operate = {
+            name: (_Fragment(_dumps(text)) if as_json else text, max(map(int, re.findall(r"\?(\d)", text)), default=0))
+            for name, text in (statements | operate if operate else {}).items()
+        }
+
+    cdef list operation(self, str name, list parameters):
+        text, count = self.operate[name]
+        return [text] + parameters[:count]
+
+    @property
+    def has_line_objects(self):
+        """True if the client knows that the database has the objects of sql/queue/lines.sql."""
+        return self.state.has_line_objects
+
+
+cdef class StatementList:
+    """Statements with their parameters, in the order in which a transaction runs them."""
+
+    cdef readonly list names
+    cdef StatementTexts texts
+    cdef list sql
+    # One (statement, position) for each parameter `now`.
+    cdef list timed
+
+    cdef int _start_empty(self, StatementTexts texts) except -1:
+        self.texts = texts
+        self.names = []
+        self.sql = []
+        self.timed = []
+        return 0
+
+    def statements(self, double now):
+        """Return the statements, each as [text, *parameters].
+
+        Only `now` changes from call to call. So a repeated request is the same one, but its times count from when it is
+        applied.
+        """
+        return self._at(now)
+
+    cdef list _at(self, object now):
+        cdef list statement
+        cdef Py_ssize_t position
+        for statement, position in self.timed:
+            statement[position] = now
+        return self.sql
+
+    cdef int _add(self, int statement, list parameters) except -1:
+        self.names.append(STATEMENTS[statement])
+        self.sql.append([self.texts.texts[statement]] + parameters)
+        return 0
+
+    cdef int _add_timed(self, int statement, list parameters) except -1:
+        # The statement must be in `PARAMETERS`. `statements` replaces the value of its `now`.
+        self._add(statement, parameters)
+        self.timed.append((self.sql[-1], NOW_POSITIONS[statement]))
+        return 0
+
+    cdef int _add_indexed(self, int statement, list parameters) except -1:
+        name = STATEMENTS[statement]
+        return self._add_all([(name, [for_prefix(self.texts.statements[name], parameters[BOUNDS])] + parameters)])
+
+    cdef int _add_all(self, list statements) except -1:
+        for name, statement in statements:
+            self.names.append(name)
+            self.sql.append(statement)
+        return 0
+
+    cdef int _choose_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
+        self._stamp_groups(claims, count)
+        if claims.is_ahead:
+            self._add(CLAIM_SURPLUS_REFUND, [AHEAD_BYTES // count, claims.visibility])
+            self._add(CLAIM_SURPLUS, [AHEAD_BYTES // count, claims.visibility])
+        return 0
+
+    cdef int _stamp_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
+        kind = claims._kind()
+        if kind is None:
+            return self._add(CLAIM_ANY + claims.min_priority, [count, claims.visibility])
+        parameters = [count, claims.visibility, claims._chosen()]
+        if kind != "indexed":
+            return self._add(CLAIM_LIST if kind == "list" else CLAIM_PREFIX, parameters + [claims.min_priority])
+        if claims.min_priority:
+            return self._add_indexed(CLAIM_INDEXED_HIGH, parameters + [claims.min_priority])
+        return self._add_indexed(CLAIM_INDEXED, parameters)
