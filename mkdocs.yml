@@ -85,49 +85,50 @@ nav:
       - When to use rqfast: when.md
   - Guide:
       - Workers: subscriptions.md
-      - Handlers with several steps: steps.md
-      - The queue: queue.md
       - Publishing a lot: publishing.md
+      - The queue: queue.md
+      - Guarantees: guarantees.md
+  - Common tasks:
       - Periodic jobs: schedules.md
-      - Inbox and outbox: outbox.md
+      - Handlers with several steps: steps.md
       - Limit each customer: tenants.md
+      - Inbox and outbox: outbox.md
+      - Recipes: recipes.md
+  - Frameworks:
       - Django tasks: django.md
       - FastAPI: fastapi.md
       - taskiq: taskiq.md
-      - Development server: dev-server.md
-      - Recipes: recipes.md
-  - Guarantees:
-      - Guarantees: guarantees.md
-      - Sizes and timeouts: limits.md
-      - SQLite files: sqlite-files.md
-      - Security: security.md
-      - Benchmarks: benchmarks.md
   - Operating:
-      - Operating: operating.md
       - Deploying: deploying.md
-      - Upgrading: upgrading.md
-      - Many processes: hub.md
-      - Several clusters: sharding.md
+      - Operating: operating.md
+      - SQLite files: sqlite-files.md
       - Web page: web.md
       - Monitoring: monitoring.md
       - Troubleshooting: failures.md
-      - Soak: soak.md
-  - Switch to rqfast:
-      - From a Postgres queue: from-postgres.md
-      - From SQS FIFO: from-sqs.md
-      - From harel: moving-over.md
+      - Many processes: hub.md
+      - Several clusters: sharding.md
+      - Upgrading: upgrading.md
+      - Security: security.md
   - Reference:
       - Overview: reference/index.md
       - Command line: cli.md
-      - Queues: reference/transport.md
-      - Values: reference/values.md
-      - Payloads: reference/payloads.md
-      - Errors: reference/errors.md
-      - Workers: reference/worker.md
-      - Inbox: reference/inbox.md
-      - Testing and web frameworks: reference/testing.md
-      - Metrics and tracing: reference/observe.md
+      - Python API:
+          - Queues: reference/transport.md
+          - Values: reference/values.md
+          - Errors: reference/errors.md
+          - Workers: reference/worker.md
+          - Inbox: reference/inbox.md
+          - Testing and web frameworks: reference/testing.md
+          - Metrics and tracing: reference/observe.md
+      - Sizes and timeouts: limits.md
+      - Benchmarks: benchmarks.md
+      - Development server: dev-server.md
+      - Soak: soak.md
       - Changelog: changelog.md
+  - Switch to rqfast:
+      - From a Postgres queue: from-postgres.md
+      - From SQS FIFO: from-sqs.md
+      - From the pure-Python transport: moving-over.md
   - For maintainers:
       - Design: design.md
       - Tests of the promises: proofs.md

@@ -25,9 +25,7 @@ def missing(block: Block) -> set[str]:
 
 def test_they_are_found() -> None:
     assert len(EXAMPLES) >= 25
-    assert {"README.md", "docs/queue.md", "docs/subscriptions.md", "docs/monitoring.md"} <= {
-        block.page for block in EXAMPLES
-    }
+    assert {"docs/queue.md", "docs/subscriptions.md", "docs/monitoring.md"} <= {block.page for block in EXAMPLES}
 
 
 @pytest.mark.parametrize("page", dict.fromkeys(block.page for block in EXAMPLES))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,10 +13,36 @@ from tests.cluster import Cluster
 from tests.contract.conftest import ClusterDatabase
 from tests.docs.pages import Block, blocks
 from tests.docs.session import Session
+from tests.script import run_python
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="the pages show a POSIX shell, and Ctrl-C in it")
 
 CLUSTER = "The same on a cluster"
+
+
+def follow_the_readme(folder: Path, url: str) -> None:
+    """Run the README's producer and worker with this URL. A second round must find nothing to do."""
+    session = Session(folder)
+    session.save(replace(block, text=block.text.replace("queue.db", url)) for block in blocks("README.md", "python"))
+    (block,) = [block for block in blocks("README.md", "console") if "$ python" in block.text]
+    session.run(block)
+    assert run_python(folder, "producer.py").returncode == 0
+    again = run_python(folder, "worker.py")
+    assert (again.returncode, again.stdout) == (0, "")
+
+
+def test_the_readme_in_a_file(tmp_path: Path) -> None:
+    follow_the_readme(tmp_path, "queue.db")
+
+
+@pytest.mark.cluster("the README")
+def test_the_readme_on_a_cluster(three_nodes: Cluster, tmp_path: Path) -> None:
+    database = ClusterDatabase(three_nodes)
+    database.drop(None)
+    try:
+        follow_the_readme(tmp_path, three_nodes.url)
+    finally:
+        database.drop(None)
 
 
 def test_start_in_five_minutes(tmp_path: Path) -> None:
