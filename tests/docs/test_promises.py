@@ -11,7 +11,7 @@ from tests.docs.pages import ROOT, pages, read
 NAMED = re.compile(r"`(\w+/test_\w+\.py)::(\w*)`")
 # The sections of docs/proofs.md: the page with the promises, where they begin, and their minimum number.
 SECTIONS = {
-    "Guarantees": ("docs/guarantees.md", "## The rules", 80),
+    "Guarantees": ("docs/guarantees.md", "## The rules", 56),
     "Sizes and timeouts": ("docs/limits.md", "## Sizes", 30),
     "Security": ("SECURITY.md", "## What is tested", 14),
 }
@@ -26,13 +26,20 @@ def entries(text: str) -> list[str]:
 @pytest.mark.parametrize("section", SECTIONS)
 def test_each_promise_has_its_tests(section: str) -> None:
     page, heading, least = SECTIONS[section]
-    promises = entries(read(page).partition(heading)[2].partition("## Soak")[0])
+    promises = entries(read(page).partition(heading)[2].partition("## Slow cases")[0])
     table = read("docs/proofs.md").partition(f"## {section}\n")[2].partition("\n## ")[0]
     proofs = dict(row.split(" | ") for row in entries(table))
     assert len(promises) >= least
     assert [promise for promise in promises if not promise.startswith(tuple(proofs))] == []
     assert [words for words in proofs if not any(promise.startswith(words) for promise in promises)] == []
     assert [words for words, tests in proofs.items() if "::test_" not in tests] == []
+    assert len(NAMED.findall(table)) == table.count("::")
+
+
+def test_each_further_behaviour_has_its_tests() -> None:
+    table = read("docs/proofs.md").partition("## Further tests\n")[2]
+    assert len(entries(table)) >= 29
+    assert [row for row in entries(table) if "::test_" not in row] == []
     assert len(NAMED.findall(table)) == table.count("::")
 
 
