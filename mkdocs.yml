@@ -117,6 +117,7 @@ nav:
           - Values: reference/values.md
           - Errors: reference/errors.md
           - Workers: reference/worker.md
+          - Payloads: reference/payloads.md
           - Inbox: reference/inbox.md
           - Testing and web frameworks: reference/testing.md
           - Metrics and tracing: reference/observe.md
