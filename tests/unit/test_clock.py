@@ -41,4 +41,3 @@ def test_processes_of_one_boot_count_from_one_anchor() -> None:
     assert time_from_boot(reading, ("this boot", 130.0)) == 530.0
     assert time_from_boot(reading, ("this boot", 20.0)) == 500.0
     assert time_from_boot(reading, ("another", 130.0)) is None
-    assert time_from_boot(reading, None) is None

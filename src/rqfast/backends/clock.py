@@ -8,13 +8,16 @@ time without clients.
 from __future__ import annotations
 
 import logging
+import socket
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from .._core import set_default_clock
+from .boot import macos_boot, windows_boot
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -22,6 +25,8 @@ JUMP_THRESHOLD = 60.0
 OBSERVE_SECONDS = 1.0
 LAG_THRESHOLD = 0.5
 IDLE_THRESHOLD = 3600.0
+# The start of a boot id on a system that tells none.
+ANY_BOOT = "any boot of "
 
 set_default_clock(time.time)
 
@@ -91,23 +96,28 @@ def log_refused(ahead: float, node: str) -> None:
     )
 
 
-def boot_clock() -> tuple[str, float] | None:
-    """Return the machine's boot id and the seconds since boot, or None if they are unknown."""
-    if sys.platform != "linux":
-        return None
-    try:
-        boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
-        return boot, time.clock_gettime(time.CLOCK_BOOTTIME)
-    except (OSError, AttributeError):
-        return None
+def boot_clock() -> tuple[str, float]:
+    """Return an id of the machine's boot, and the seconds since that boot. Setting the wall clock changes neither."""
+    with suppress(OSError, AttributeError, ImportError):
+        if sys.platform == "linux":
+            boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+            return boot, time.clock_gettime(time.CLOCK_BOOTTIME)
+        if sys.platform == "darwin":
+            return macos_boot()
+        if sys.platform == "win32":
+            return windows_boot()
+    # This id stays the same after a reboot. The anchor is then behind, so a lease can end late but never early.
+    return f"{ANY_BOOT}{socket.gethostname()}", time.monotonic()
 
 
-def time_from_boot(reading: Reading, boot: tuple[str, float] | None) -> float | None:
+def time_from_boot(reading: Reading, boot: tuple[str, float]) -> float | None:
     """Return the queue's time from this boot's anchor, or None without one.
 
     All processes of a machine count from one anchor. So a wall clock that is faked, or changed between two starts,
     does not matter.
     """
-    if boot is None or reading.boot != boot[0] or reading.boot_t is None:
+    if reading.boot != boot[0] or reading.boot_t is None:
         return None
-    return max(reading.t, reading.boot_t + boot[1])
+    now = reading.boot_t + boot[1]
+    has_rebooted = boot[0].startswith(ANY_BOOT) and reading.t - now > JUMP_THRESHOLD
+    return None if has_rebooted else max(reading.t, now)

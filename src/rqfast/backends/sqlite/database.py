@@ -279,16 +279,16 @@ class SqliteDatabase:
         if self.clock.source is not None:
             return
         reading, wall, boot = self._read_clock(), time.time(), boot_clock()
-        start = time_from_boot(reading, boot)
-        if start is None:
-            start = max(reading.t, wall) if boot is not None else self._advance_clock(reading, wall)
-        elif reading.t > 0.0 and start - reading.t > IDLE_THRESHOLD and wall - start > JUMP_THRESHOLD:
-            # The wall clock was wrong at boot and was corrected later. Follow it if the queue was idle.
-            start = max(start, self._advance_clock(reading, wall))
-        if boot is not None:
-            self._transaction([[self.statements.opening["boot_anchor"], boot[0], start - boot[1], reading.boot_t]])
-            start = time_from_boot(self._read_clock(), boot_clock()) or start
-        self.clock.saw(start)
+        start = time_from_boot(reading, boot) or 0.0
+        # If the wall clock was wrong at boot and was corrected later, an idle queue follows it.
+        is_idle = reading.t > 0.0 and start - reading.t > IDLE_THRESHOLD
+        # Without any anchor, clients may be running that set none. After a reboot, no client is left.
+        if reading.boot is None or (is_idle and wall - start > JUMP_THRESHOLD):
+            start, boot = max(start, self._advance_clock(reading, wall)), boot_clock()
+        elif not start:
+            start = max(reading.t, wall)
+        self._transaction([[self.statements.opening["boot_anchor"], boot[0], start - boot[1], reading.boot_t]])
+        self.clock.saw(time_from_boot(self._read_clock(), boot_clock()) or start)
 
     def _advance_clock(self, reading: Reading, wall: float) -> float:
         """Move t past the time without clients. Return the time to start from."""
