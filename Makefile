@@ -6,7 +6,7 @@ META = pyproject.toml setup.py
 # Extra arguments for the program: make unit ARGS="-k claim -x"
 ARGS =
 
-.PHONY: help test check demo build unit contract model soak sanitize bench bench-short bench-against lint docs clean
+.PHONY: help test test-windows test-arm check demo build unit contract model soak sanitize bench bench-short bench-against lint docs clean
 
 help:
 	@echo 'make demo       20,000 messages through the queue, with a worker killed on the way'
@@ -18,6 +18,8 @@ help:
 	@echo 'make model      a million random steps against the model of the queue'
 	@echo 'make soak       30 minutes of load while nodes, network and processes fail; ARGS="--minutes 5"'
 	@echo 'make sanitize   tests of the core built with -fsanitize=address,undefined (gcc or clang on Linux)'
+	@echo 'make test-windows   the tests of a wheel on Python for Windows, under Wine'
+	@echo 'make test-arm       the tests of the core on aarch64, under qemu-user'
 	@echo 'make bench      all measurements, and docs/benchmarks.md from them; ARGS="--nodes 1": one node only'
 	@echo 'make bench-short    rqfast against the pure-Python transport, in about two minutes'
 	@echo 'make bench-against  the working tree against an older commit: COMMIT=main'
@@ -59,6 +61,12 @@ soak: build
 
 sanitize: $(VENV)/.rqfast-dev
 	@PYTHON=$(BIN)/python bash .ci/sanitize $(ARGS)
+
+test-windows:
+	@bash .ci/windows $(ARGS)
+
+test-arm:
+	@bash .ci/arm $(ARGS)
 
 BENCH = $(BIN)/python -m pytest -p no:cacheprovider
 COMMIT = HEAD
