@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import importlib
 import os
 import re
@@ -15,6 +16,7 @@ import typer
 from .. import __version__
 from .commands import NAMES, CommandGroup
 from .common.console import print_error, printable
+from .common.encoding import use_utf8
 from .common.exit_codes import INTERRUPTED, OK, PIPE_CLOSED, USAGE, InvalidUsage, code_of, epilog
 from .common.text import describe_error
 
@@ -79,10 +81,13 @@ def run() -> int:
 
     An error is printed as one line on stderr. With --debug, its traceback comes first.
     """
+    use_utf8()
     try:
         code = _run()
         sys.stdout.flush()
-    except BrokenPipeError:
+    except OSError as error:
+        if not _is_closed_pipe(error):
+            raise
         return _pipe_closed()
     return code
 
@@ -91,7 +96,9 @@ def _run() -> int:
     try:
         # Import only the module of this command. Importing all of them would double the time of a short command.
         command = next((argument for argument in sys.argv[1:] if not argument.startswith("-")), "")
-        code = make_app([command] if command in NAMES else NAMES)(prog_name="rqfast", standalone_mode=False)
+        app = make_app([command] if command in NAMES else NAMES)
+        # On Windows, typer would expand variables, ~ and wildcards in groups and payloads.
+        code = app(prog_name="rqfast", standalone_mode=False, windows_expand_args=False)
         return code if isinstance(code, int) else OK
     except SystemExit as exit_:
         if isinstance(exit_.__context__, BrokenPipeError):
@@ -99,12 +106,10 @@ def _run() -> int:
         return exit_.code if isinstance(exit_.code, int) else int(bool(exit_.code))
     except (KeyboardInterrupt, typer.Abort):
         return INTERRUPTED
-    except BrokenPipeError:
-        raise
     except UsageError as error:
         return _usage_error(error)
     except Exception as error:
-        return _report_error(error)
+        return _pipe_closed() if _is_closed_pipe(error) else _report_error(error)
 
 
 def _usage_error(error: Any) -> int:
@@ -128,6 +133,12 @@ def _report_error(error: Exception) -> int:
         sys.stderr.write(printable("".join(traceback.format_exception(error)).expandtabs()))
     print_error(describe_error(error))
     return code_of(error)
+
+
+def _is_closed_pipe(error: Exception) -> bool:
+    """Return True if a write failed because its reader has gone. Windows reports that as an invalid argument."""
+    is_invalid = isinstance(error, OSError) and error.errno == errno.EINVAL and error.filename is None
+    return isinstance(error, BrokenPipeError) or (os.name == "nt" and is_invalid and not sys.stdout.isatty())
 
 
 def _pipe_closed() -> int:

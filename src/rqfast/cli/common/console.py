@@ -5,7 +5,6 @@ Names and payloads come from other people. Their control characters are escaped,
 
 from __future__ import annotations
 
-import io
 import json
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -53,8 +52,6 @@ class Column:
 def make_console(stderr: bool = False) -> Console:
     """Make a console for stdout or stderr."""
     stream = sys.stderr if stderr else sys.stdout
-    if isinstance(stream, io.TextIOWrapper):
-        stream.reconfigure(errors="backslashreplace")
     # Without `force_terminal=False`, the variable FORCE_COLOR would also colour files.
     force_terminal = None if stream.isatty() else False
     return Console(stderr=stderr, force_terminal=force_terminal, highlight=False, markup=False, emoji=False)

@@ -1,0 +1,19 @@
+"""Makes the command's text independent of the locale and of Windows' code page."""
+
+from __future__ import annotations
+
+import io
+import os
+import sys
+
+
+def use_utf8() -> None:
+    """Write UTF-8 with plain line feeds. If the locale cannot decode an argument, start again in UTF-8 mode."""
+    is_undecoded = any("\udc80" <= letter <= "\udcff" for argument in sys.orig_argv for letter in argument)
+    if is_undecoded and sys.getfilesystemencoding() != "utf-8" and not sys.flags.utf8_mode:
+        # Decoding the arguments again is not enough, because file names with these letters could not be opened.
+        os.execv(sys.executable, [sys.executable, "-X", "utf8", *sys.orig_argv[1:]])
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            # Windows' old console needs its carriage returns.
+            stream.reconfigure(encoding="utf-8", errors="backslashreplace", newline=None if stream.isatty() else "\n")
