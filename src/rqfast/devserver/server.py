@@ -26,6 +26,8 @@ from .routes import Routes
 
 T = TypeVar("T")
 STOP_SECONDS = 5.0
+# How many connections asyncio lets wait, and how many steps of the loop it needs to register one.
+BACKLOG, ACCEPT_STEPS = 100, 5
 MAX_SKEW = 100 * 365 * 86_400.0
 
 
@@ -182,8 +184,8 @@ class DevServer:
                 connection.force_close()
         if self._database is not None:
             self._database.interrupt()
-        if self._server is not None:
-            await _stop_listening(self._server)
+        if self._server is not None and self._runner is not None and self._runner.server is not None:
+            await _stop_listening(self._server, self._runner.server)
         if self._runner is not None:
             await self._runner.cleanup()
         if self._database is not None:
@@ -202,12 +204,16 @@ class DevServer:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
-async def _stop_listening(server: asyncio.Server) -> None:
+async def _stop_listening(server: asyncio.Server, http: web.Server) -> None:
     """Close the server after its newest connections are registered. asyncio would never close them otherwise."""
-    loop = asyncio.get_running_loop()
-    with contextlib.suppress(NotImplementedError):  # Windows registers connections at once
+    # Windows' loop cannot stop accepting. It takes the waiting connections one by one, until none is left.
+    with contextlib.suppress(NotImplementedError):
         for listening in server.sockets:
-            loop.remove_reader(listening)
-        await asyncio.sleep(0)  # the connection gets a transport
-        await asyncio.sleep(0)  # and a protocol, which the runner closes
+            asyncio.get_running_loop().remove_reader(listening)
+    for _ in range(BACKLOG):
+        known = set(http.connections)
+        for _ in range(ACCEPT_STEPS):
+            await asyncio.sleep(0)
+        if known.issuperset(http.connections):
+            break
     server.close()
