@@ -232,6 +232,9 @@ def _absolute_path(path: str) -> str:
         path = RedactedStr(os.path.expanduser(path))
         if cause := _find_mistake(path):
             raise ConfigError(f"the URL of the database {cause}. To use a file with this name, create it empty first")
+    if os.name == "nt" and any(letter in ':<>"|?*' for letter in Path(path).name):
+        # With a colon, SQLite would hide the queue in a stream of another file.
+        raise ConfigError('the name of the database contains one of : < > " | ? *, which Windows does not allow')
     return str(Path(path).absolute())
 
 
@@ -251,9 +254,10 @@ def _has_password(path: str) -> bool:
     """Return True if this looks like `user:password@host`, which must become neither a file name nor part of an error.
 
     A password may have slashes in it. So does a path with a colon and an @ in different parts, which therefore has to
-    begin with the root or a dot.
+    begin with the root or a dot. On Windows, `u:/` is a root only if that drive exists.
     """
-    is_path = path.startswith(".") or (Path(path).is_absolute() and not path.startswith("//"))
+    has_root = Path(path).is_absolute() and not path.startswith("//")
+    is_path = path.startswith(".") or (has_root and (path[1:2] != ":" or os.path.isdir(path[:3])))
     return _PASSWORD.search(path) is not None or (not is_path and ":" in path.rpartition("@")[0])
 
 

@@ -49,7 +49,7 @@ class EmbeddedDatabase:
         if self._keeper is None:
             self._keeper = self._connect()
             self._keeper.execute("SELECT count(*) FROM sqlite_master").fetchall()
-            self._shm = os.open(f"{self.path}-shm", os.O_RDONLY)
+            self._shm = os.open(f"{self.path}-shm", os.O_RDONLY | getattr(os, "O_BINARY", 0))
         os.lseek(self._shm, 8, os.SEEK_SET)
         count: int = struct.unpack("=I", os.read(self._shm, 4))[0]
         return count

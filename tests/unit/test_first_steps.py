@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from pathlib import Path
 from types import MappingProxyType
 
@@ -25,7 +26,13 @@ def test_an_address_without_a_scheme_makes_no_file(
         with pytest.raises(rqfast.ConfigError, match="http://host:port"):
             open_one()
     assert list(tmp_path.iterdir()) == []
-    rqfast.connect(f"./{address.replace('/', '')}").close()
+    name = f"./{address.replace('/', '')}"
+    if sys.platform == "win32":
+        with pytest.raises(rqfast.ConfigError, match="Windows does not allow"):
+            rqfast.connect(name)
+        assert list(tmp_path.iterdir()) == []
+    else:
+        rqfast.connect(name).close()
 
 
 def test_unavailable_tells_why_for_each_node() -> None:
