@@ -61,7 +61,7 @@ def test_arguments_files_and_output_are_utf8(tmp_path, locale):
     table = command("groups")
     assert NAME in table and "\r" not in table
     assert json.loads(command("groups", "--json"))["group_id"] == NAME
-    assert "brak ż.csv" in command("publish", "--file", "brak ż.csv", "--group-field", "who", status=2)
+    assert "brak ż.csv" in command("publish", "--file", "brak ż.csv", "--group-field", "who", status=1)
 
 
 def test_a_reader_that_has_gone_ends_the_command_quietly(tmp_path):
