@@ -11,9 +11,9 @@ ARGS =
 help:
 	@echo 'make demo       20,000 messages through the queue, with a worker killed on the way'
 	@echo 'make test       all that must pass: wheel, checks, tests; RQFAST_ALL_TESTS=1 adds all combinations'
-	@echo 'make check      lint, types, and the tests that find most mistakes, without a server'
+	@echo 'make check      lint, types, and the quick tests of every package, without rqlited'
 	@echo 'make build      development environment in $(VENV), extension built in place'
-	@echo 'make unit       tests without a server'
+	@echo 'make unit       the tests in tests/unit'
 	@echo 'make contract   the rules of the queue on each engine; rqlited from PATH or RQFAST_RQLITED'
 	@echo 'make model      a million random steps against the model of the queue'
 	@echo 'make soak       30 minutes of load while nodes, network and processes fail; ARGS="--minutes 5"'
@@ -30,15 +30,8 @@ help:
 test:
 	@bash .ci/run
 
-# `check` skips the slowest modules, most of which start processes. It needs no server.
-SLOW = unit/test_demo unit/test_verify contract/test_cancelled contract/test_examples contract/test_exits \
-	contract/test_file_commits contract/test_forks contract/test_interrupts contract/test_left_behind \
-	contract/test_interrupted_calls contract/test_large_queues contract/test_limits contract/test_locked \
-	contract/test_operating_pause contract/test_processes contract/test_steps contract/test_storage contract/test_time \
-	contract/test_verify
 check: build lint
-	@$(BIN)/python -m pytest tests/unit tests/contract $(SLOW:%=--ignore=tests/%.py) -m 'not cluster' \
-		-n 2 --dist worksteal -q $(ARGS)
+	@$(BIN)/python -m pytest -m 'not cluster and not slow' -n 2 --dist worksteal -q $(ARGS)
 
 demo: $(VENV)/.rqfast-demo
 	@$(BIN)/rqfast demo $(ARGS)

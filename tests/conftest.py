@@ -11,7 +11,7 @@ import pytest
 from tests.cluster import NO_SERVER, Cluster, find_rqlited
 from tests.devserver import DevServer
 from tests.hub import HubProcess
-from tests.selection import MARKS, RUN_ALL, applies, check_ids, select_tests
+from tests.selection import MARKS, RUN_ALL, applies, check_ids, place_of, select_tests
 
 # Background processes of a script ignore Ctrl-C. The tests of Ctrl-C would wait forever.
 if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
@@ -30,6 +30,10 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Leave out repetitions (see `selection.py`), unless a test was named on the command line."""
     items[:] = filter(applies, items)
+    for item in items:
+        # The dev server replaces a missing rqlited. `make check` leaves out both, so it is the same on each machine.
+        if "dev server" in place_of(item):
+            item.add_marker("slow")
     if any("::" in argument for argument in config.args):
         return
     if not config.getoption("lf", False):  # --last-failed collects only some parameter sets.

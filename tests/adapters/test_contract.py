@@ -6,8 +6,12 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.adapters.adapter import Adapter
 from tests.adapters.functions import SECONDS, wait_for
+
+pytestmark = pytest.mark.slow
 
 
 def ended(app: Adapter, task: str) -> tuple[str, Any]:

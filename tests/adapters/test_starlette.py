@@ -82,6 +82,7 @@ def test_options_of_a_worker_belong_to_the_worker() -> None:
 # -- the shop ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_shop_passes_its_own_tests_in_a_copy(tmp_path: Path) -> None:
     folder = shutil.copytree(SHOP, tmp_path / "shop", ignore=shutil.ignore_patterns("__pycache__"))
     (folder / "pytest.ini").write_text("[pytest]\n")

@@ -145,6 +145,7 @@ def test_messages_that_are_not_json(place: Place) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_a_task_that_blocks_the_loop_keeps_its_message(place: Place) -> None:
     async def scenario() -> None:
         broker = make_broker(place, visibility=2)
@@ -298,6 +299,7 @@ def test_a_schedule_replaces_that_with_its_id(place: Place) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_a_receiver_without_startup_is_a_whole_worker(place: Place) -> None:
     async def scenario() -> None:
         broker = make_broker(place, visibility=2).with_result_backend(RqfastResults(place.url, queue=place.queue))
@@ -353,6 +355,7 @@ def test_a_retry_may_start_before_the_first_attempt_is_acknowledged(place: Place
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="the page shows a POSIX shell")
 def test_the_page(tmp_path: Path) -> None:
     session = Session(tmp_path)

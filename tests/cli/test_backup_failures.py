@@ -82,6 +82,7 @@ def is_load(exchange: Exchange) -> bool:
     return exchange.path.startswith("/db/load") and bool(exchange.body)
 
 
+@pytest.mark.slow
 @needs_unix
 def test_a_killed_backup_leaves_a_whole_backup(url: str) -> None:
     publish(url, 1)
@@ -93,6 +94,7 @@ def test_a_killed_backup_leaves_a_whole_backup(url: str) -> None:
     assert events("backup.db") == [1, 2]
 
 
+@pytest.mark.slow
 @needs_unix
 def test_a_killed_restore_leaves_the_old_or_the_new_queue(url: str) -> None:
     saved = ["x" * 1_000_000] * 5  # A file gets this in more than one step.
@@ -105,6 +107,7 @@ def test_a_killed_restore_leaves_the_old_or_the_new_queue(url: str) -> None:
     assert backup(url).ok and not any("rqfast_restore" in line for line in dump("backup.db"))
 
 
+@pytest.mark.slow
 @needs_unix
 def test_a_killed_restore_of_a_damaged_file_can_be_repeated() -> None:
     publish("backup.db", "saved")
@@ -116,6 +119,7 @@ def test_a_killed_restore_of_a_damaged_file_can_be_repeated() -> None:
         kept.replace("q.db")
 
 
+@pytest.mark.slow
 @needs_unix
 def test_a_full_disk_changes_nothing(url: str) -> None:
     publish(url, "x" * 1_000_000)

@@ -13,6 +13,8 @@ import pytest
 from tests.cli.command import COMMAND, SECONDS, call, environment
 from tests.cli.conftest import Place
 
+pytestmark = pytest.mark.slow
+
 
 def queues_of(url: str) -> list[str]:
     """Return the queues of bench."""

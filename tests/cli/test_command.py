@@ -80,6 +80,7 @@ def test_each_command_has_the_common_options_and_names_its_special_exit_codes() 
         assert ("--url" in options) == (name != "dev"), name
 
 
+@pytest.mark.slow
 def test_no_node_is_3(monkeypatch: pytest.MonkeyPatch) -> None:
     with DevServer() as server:
         url = server.url
@@ -90,6 +91,7 @@ def test_no_node_is_3(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "no leader answered" in ran.err and ran.err.count("\n") == 1 and "secret" not in ran.err
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="of a shell of its own")
 @pytest.mark.parametrize("arguments", ["groups", "dead list --json"])
 def test_a_pipe_that_is_closed_is_no_fault(arguments: str, tmp_path: Path) -> None:
@@ -118,6 +120,7 @@ def test_completion(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "--install-completion" in call("--help").out
 
 
+@pytest.mark.slow
 def test_without_the_extra_one_line_says_how_to_get_it(tmp_path: Path) -> None:
     code = """
 import sys, rqfast.cli
@@ -132,6 +135,7 @@ for missing in ("rich", "typer"):
     assert done.stderr == "rqfast: the command line needs typer and rich: pip install '.[cli]' in rqfast's clone\n" * 2
 
 
+@pytest.mark.slow
 def test_the_library_does_not_import_the_command_line() -> None:
     code = (
         "import sys, rqfast; sys.exit('typer' in sys.modules or 'rich' in sys.modules or 'rqfast.cli' in sys.modules)"
@@ -150,6 +154,7 @@ def temporary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return folder
 
 
+@pytest.mark.slow
 def test_the_demo_shows_bars_on_a_terminal_and_cleans_up(temporary: Path, rows: str) -> None:
     shown = call("demo", "--file", rows, "--group-field", "k", "--workers", "2", on_terminal=True).ok.out
     assert f"{SMALL} published, {SMALL} acknowledged, 1 killed" in shown and "\x1b[2K" in shown and "Passed in" in shown
@@ -198,6 +203,7 @@ def test_a_password_in_the_url_is_not_shown() -> None:
     assert redact_url("sqlite:///queue@home.db") == "sqlite:///queue@home.db"
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="sends SIGINT")
 @pytest.mark.parametrize("when", ["Publishing 20,000", "Draining"])
 def test_ctrl_c_stops_the_workers_and_cleans_up(tmp_path: Path, when: str, rows: str) -> None:

@@ -99,6 +99,7 @@ def test_running_programs_lose_nothing() -> None:
     assert handled == published and os.path.getsize("q.db") < 1_000_000
 
 
+@pytest.mark.slow
 def test_a_killed_command_can_be_repeated(tmp_path: Path) -> None:
     after_a_backlog(script=OWN, kept=4000)
     log, before = Path("q.db-wal"), os.path.getsize("q.db")

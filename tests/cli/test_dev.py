@@ -54,6 +54,7 @@ def ended(process: subprocess.Popen[str], number: int) -> tuple[int, str, str]:
     return process.returncode, out, err
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="sends signals")
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_it_serves_until_it_is_stopped(tmp_path: Path, number: int) -> None:
@@ -67,6 +68,7 @@ def test_it_serves_until_it_is_stopped(tmp_path: Path, number: int) -> None:
     assert list((tmp_path / "tmp").iterdir()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="sends signals")
 def test_it_keeps_messages_in_a_file(tmp_path: Path) -> None:
     for event in (None, "kept"):
@@ -79,6 +81,7 @@ def test_it_keeps_messages_in_a_file(tmp_path: Path) -> None:
             assert ended(process, signal.SIGINT)[0] == 0
 
 
+@pytest.mark.slow
 def test_clock_skew_moves_the_time(tmp_path: Path) -> None:
     with running(tmp_path, "--clock-skew", "86400") as (_, lines), rqfast.connect(url_of(lines)) as queue:
         queue.publish("g", 1)
@@ -94,6 +97,7 @@ def test_it_warns_if_others_can_reach_it() -> None:
     assert "no password" in banner(DevServer(host="0.0.0.0", allow_remote=True))
 
 
+@pytest.mark.slow
 def test_a_port_in_use_is_one_line(tmp_path: Path) -> None:
     with DevServer() as server:
         done = rqfast_command(tmp_path, "dev", "--port", str(server.port))
@@ -103,6 +107,7 @@ def test_a_port_in_use_is_one_line(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_file_that_is_no_database_is_one_line(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("no database, but as long as one would have to be " * 50)
     done = rqfast_command(tmp_path, "dev", "--port", "0", "--file", "notes.txt")

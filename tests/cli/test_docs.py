@@ -77,6 +77,7 @@ def plain(lines: list[str]) -> list[str]:
     return told
 
 
+@pytest.mark.slow
 def test_the_examples_do_what_they_show(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for block in blocks("docs/cli.md"):
         if block.title is not None:

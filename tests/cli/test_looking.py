@@ -143,6 +143,7 @@ def test_top_for_programs(filled: Place) -> None:
     assert [node["leads"] for node in first["nodes"]] == ([True] if filled.url.startswith("http") else [])
 
 
+@pytest.mark.slow
 def test_top_tells_of_what_it_cannot_understand_and_goes_on() -> None:
     with DevServer() as server:
         address = urlsplit(server.url)
@@ -204,6 +205,7 @@ def test_top_tells_how_old_its_figures_are(filled: Place) -> None:
         assert "as of" not in shown(poller.data, 1002.0)
 
 
+@pytest.mark.slow
 def test_top_shows_figures_though_the_nodes_do_not_tell_of_themselves() -> None:
     with DevServer() as server:
         address = urlsplit(server.url)

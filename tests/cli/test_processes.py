@@ -13,7 +13,7 @@ import rqfast
 from tests.cli.command import SECONDS, environment
 from tests.cli.test_work import pids, runs, wait
 
-pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="sends signals")
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform == "win32", reason="sends signals")]
 
 JOBS = """
 import asyncio, json, multiprocessing, os, pathlib, subprocess, sys, time, rqfast

@@ -150,6 +150,7 @@ def test_a_file_that_is_not_there(folder: Path) -> None:
     assert call("publish", "--url", "q.db", "--create", "--file", ".").err == "rqfast: . is a folder, not a file\n"
 
 
+@pytest.mark.slow
 def test_so_many_a_second_at_most() -> None:
     began = time.monotonic()
     stdin = lines_of(*ROWS[:40])
@@ -158,6 +159,7 @@ def test_so_many_a_second_at_most() -> None:
     assert time.monotonic() - began > 0.7
 
 
+@pytest.mark.slow
 def test_no_node_is_3_and_says_what_is_in(folder: Path) -> None:
     with DevServer() as server:
         url = server.url
@@ -258,6 +260,7 @@ def count_lines(file: Path, least: int) -> int:
         time.sleep(0.02)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="sends signals")
 def test_killed_and_interrupted_it_goes_on_and_nothing_is_there_twice(place: Place, folder: Path) -> None:
     (folder / "rows.jsonl").write_bytes(lines_of(*ROWS))
@@ -287,6 +290,7 @@ def test_killed_and_interrupted_it_goes_on_and_nothing_is_there_twice(place: Pla
         assert sorted(found) == list(range(len(ROWS)))
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="sends signals")
 def test_a_slow_pipe_is_published_as_it_comes_and_the_end_is_exact(folder: Path) -> None:
     with rqfast.connect("q.db") as transport:

@@ -217,6 +217,7 @@ for name in sys.argv[1:]:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="limits the memory")
 def test_huge_records_under_a_cap_on_memory(monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]), prepend=":")
@@ -237,6 +238,7 @@ def test_huge_records_under_a_cap_on_memory(monkeypatch):
     assert "nested too deeply" in deep
 
 
+@pytest.mark.slow
 def test_the_largest_record():
     cell = "x" * (2**24 - len('{"g":"a","n":""}'))
     assert publish(f"g,n\na,{cell}\n", "--dry-run").ok

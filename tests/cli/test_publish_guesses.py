@@ -22,6 +22,7 @@ def publish(text, *options):
     return ran, [one.event for one in sorted(messages, key=lambda one: one.seq)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(size(10, 100)))
 def test_files_of_csv_writer(seed):
     dice = random.Random(seed)

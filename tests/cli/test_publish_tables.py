@@ -80,6 +80,7 @@ def test_the_index_of_a_frame(name):
     assert publish().ok and stored() == [("7", '{"customer":7,"n":1}'), ("8", '{"customer":8,"n":2}')]
 
 
+@pytest.mark.slow
 def test_a_pipe():
     pq.write_table(TABLE, "input")
     subprocess.run([*COMMAND, *ARGUMENTS], input=Path("input").read_bytes(), capture_output=True, check=True)
@@ -122,6 +123,7 @@ def test_wrong_options(options, text):
     assert "needs --group-field" in call("publish", "--dry-run", "--file", "input").err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["parquet", "feather", "stream"])
 def test_a_damaged_file_gets_an_error(name):
     WRITERS[name](TABLE, "input")

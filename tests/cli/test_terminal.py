@@ -29,6 +29,7 @@ def fill(place: Place, count: int = 30) -> None:
             transport.dead_letter(lease, "broken")
 
 
+@pytest.mark.slow
 def test_top_shows_the_queue_and_obeys_its_keys(place: Place, folder: Path) -> None:
     fill(place)
     with place.open() as transport, Terminal(folder, "top", *place.options, "--every", "0.2") as terminal:
@@ -61,6 +62,7 @@ def test_top_shows_the_queue_and_obeys_its_keys(place: Place, folder: Path) -> N
         assert LEFT in terminal.shown
 
 
+@pytest.mark.slow
 def test_enter_shows_the_first_message_of_a_group_or_the_dead_letters(place: Place, folder: Path) -> None:
     with place.open() as transport:
         transport.publish_many(("a", f"payload {n}") for n in range(3))
@@ -85,6 +87,7 @@ def test_enter_shows_the_first_message_of_a_group_or_the_dead_letters(place: Pla
         assert terminal.ended() == 0
 
 
+@pytest.mark.slow
 def test_top_offers_to_pause_a_running_group_before_its_release(folder: Path) -> None:
     with rqfast.connect("q.db") as transport:
         transport.publish_many(("g", n) for n in range(3))
@@ -104,6 +107,7 @@ def test_top_offers_to_pause_a_running_group_before_its_release(folder: Path) ->
                     transport.ack(lease)
 
 
+@pytest.mark.slow
 def test_top_ends_with_ctrl_c_and_needs_little_room(folder: Path) -> None:
     with rqfast.connect("q.db") as transport:
         transport.publish_many(("g" * 300 + str(n), n) for n in range(50))
@@ -116,6 +120,7 @@ def test_top_ends_with_ctrl_c_and_needs_little_room(folder: Path) -> None:
         assert not transport.stats().queue_paused
 
 
+@pytest.mark.slow
 def test_top_cuts_long_names_in_the_middle_and_never_a_question(folder: Path) -> None:
     with rqfast.connect("q.db") as transport:
         transport.publish_many(("first-" + "g" * 200 + f"-{n}th", n) for n in range(3))
@@ -163,6 +168,7 @@ def test_dropping_dead_letters_says_how_many() -> None:
     assert "END" not in shown.out and len(shown.lines) == 4
 
 
+@pytest.mark.slow
 def test_top_waits_for_a_leader_and_goes_on_while_no_node_answers(folder: Path) -> None:
     with DevServer(folder / "dev.db") as server:
         port, url = server.port, server.url
@@ -189,6 +195,7 @@ def test_purge_asks_and_takes_anything_but_yes_for_no(answer: bytes) -> None:
         assert transport.stats().messages == 10
 
 
+@pytest.mark.slow
 def test_ctrl_c_at_a_question_changes_nothing(folder: Path) -> None:
     with rqfast.connect("q.db") as transport:
         transport.publish("g", 1)
@@ -211,6 +218,7 @@ def test_dropping_a_queue_asks_first() -> None:
         rqfast.connect("q.db", queue="night", create=False)
 
 
+@pytest.mark.slow
 def test_purge_does_what_was_agreed(place: Place, folder: Path) -> None:
     fill(place)
     with Terminal(folder, "purge", RED, *place.options) as terminal:
@@ -221,6 +229,7 @@ def test_purge_does_what_was_agreed(place: Place, folder: Path) -> None:
         assert terminal.ended() == 0 and "Deleted 10 messages." in terminal.shown
 
 
+@pytest.mark.slow
 def test_purge_may_be_interrupted_and_says_what_is_left(folder: Path) -> None:
     with rqfast.connect("q.db", synchronous="OFF") as transport:
         transport.publish_many((f"g{n % 50}", n) for n in range(150_000))
@@ -234,6 +243,7 @@ def test_purge_may_be_interrupted_and_says_what_is_left(folder: Path) -> None:
     assert (status, told in terminal.shown) == (130 if left else 0, True), terminal.shown
 
 
+@pytest.mark.slow
 def test_publish_shows_a_bar_and_ctrl_c_says_how_to_go_on(folder: Path) -> None:
     (folder / "rows.jsonl").write_text("".join(json.dumps({"g": n % 9, "n": n}) + "\n" for n in range(3000)))
     arguments = ("publish", "--url", "q.db", "--create", "--file", "rows.jsonl", "--group-field", "g")

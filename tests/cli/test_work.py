@@ -89,6 +89,7 @@ def stopped(process: subprocess.Popen[str], number: int) -> tuple[int, str]:
     return process.returncode, out
 
 
+@pytest.mark.slow
 def test_it_works_until_it_is_stopped(place: Place, folder: Path) -> None:
     with place.open() as transport, working(folder, *place.options, "--json") as process:
         transport.publish("g", "one")
@@ -99,6 +100,7 @@ def test_it_works_until_it_is_stopped(place: Place, folder: Path) -> None:
     assert "worker 'jobs' serves note" in (folder / "work.log").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("processes", ["1", "2"])
 def test_a_burst_ends_when_nothing_is_ready(place: Place, folder: Path, processes: str) -> None:
     with place.open() as transport:
@@ -109,6 +111,7 @@ def test_a_burst_ends_when_nothing_is_ready(place: Place, folder: Path, processe
         assert [event for event, *_ in done(folder)] == ["now"] * 5 and transport.stats().messages == 1
 
 
+@pytest.mark.slow
 def test_a_burst_waits_for_the_messages_of_a_process_that_died(place: Place, folder: Path) -> None:
     (folder / "mortal").touch()
     with place.open() as transport:
@@ -125,6 +128,7 @@ def test_a_burst_cannot_reload() -> None:
     assert ran.status == 2 and "either --burst or --reload" in ran.err
 
 
+@pytest.mark.slow
 def test_a_database_that_is_not_there_is_told_soon(folder: Path) -> None:
     # The port is closed again, so connections are refused.
     with socket.create_server(("127.0.0.1", 0)) as taken:
@@ -138,6 +142,7 @@ def test_a_database_that_is_not_there_is_told_soon(folder: Path) -> None:
     assert (folder / "work.log").read_text().count("waiting for a leader") == 1
 
 
+@pytest.mark.slow
 def test_the_log_colours_no_terminal(folder: Path) -> None:
     with rqfast.connect("q.db") as transport, working(folder, "--url", "q.db") as process:
         transport.publish("g", "fail")
@@ -148,6 +153,7 @@ def test_the_log_colours_no_terminal(folder: Path) -> None:
     assert "\n  File " in said
 
 
+@pytest.mark.slow
 def test_of_several_one_that_dies_is_started_again_and_its_leases_end(folder: Path) -> None:
     (folder / "mortal").touch()
     arguments = ("--url", "q.db", "--processes", "2")
@@ -164,6 +170,7 @@ def test_of_several_one_that_dies_is_started_again_and_its_leases_end(folder: Pa
     assert not any(map(runs, pids(folder)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("processes", [1, 2])
 def test_one_port_has_the_metrics_of_all_processes(processes: int, folder: Path) -> None:
     pytest.importorskip("prometheus_client")
@@ -184,6 +191,7 @@ def scrape(port: int, name: str) -> list[float]:
     return [float(line.split()[-1]) for line in lines if line.startswith(name + "{")]
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="bounds the files of another process")
 def test_a_start_that_fails_leaves_the_others_alone(folder: Path) -> None:
     import resource
@@ -203,6 +211,7 @@ def test_a_start_that_fails_leaves_the_others_alone(folder: Path) -> None:
         assert stopped(process, signal.SIGTERM) == (0, ""), (folder / "work.log").read_text()
 
 
+@pytest.mark.slow
 def test_the_traceback_of_a_start_up_hook_is_shown(folder: Path) -> None:
     (folder / "jobs.py").write_text(JOBS)
     (folder / "no_orders").touch()
@@ -213,6 +222,7 @@ def test_the_traceback_of_a_start_up_hook_is_shown(folder: Path) -> None:
     assert "rqfast/" not in ran.stderr and "bug in rqfast" not in ran.stderr
 
 
+@pytest.mark.slow
 def test_several_that_cannot_start_are_given_up(folder: Path) -> None:
     (folder / "jobs.py").write_text(JOBS)
     (folder / "no_orders").touch()
@@ -227,6 +237,7 @@ def pids(folder: Path) -> list[int]:
     return [int(pid) for pid in re.findall(r" pid ([0-9]+)\n", (folder / "work.log").read_text())]
 
 
+@pytest.mark.slow
 def test_workers_end_with_what_started_them_and_by_themselves(folder: Path) -> None:
     with rqfast.connect("q.db") as transport, working(folder, "--url", "q.db", "--processes", "2") as process:
         transport.publish("g", "one")
@@ -252,6 +263,7 @@ def runs(pid: int) -> bool:
     return not stat.exists() or ") Z " not in stat.read_text()
 
 
+@pytest.mark.slow
 def test_reload_starts_again_when_a_source_changes(folder: Path) -> None:
     with rqfast.connect("q.db") as transport, working(folder, "--url", "q.db", "--reload") as process:
         transport.publish("g", "one")
@@ -301,6 +313,7 @@ def test_a_queue_that_is_not_there_is_made_only_with_create(folder: Path, monkey
     rqfast.connect("q.db", queue="nix", create=False).close()
 
 
+@pytest.mark.slow
 def test_a_worker_serves_the_only_queue_or_the_one_in_the_environment(folder: Path) -> None:
     (folder / "jobs.py").write_text(JOBS)
     for name, variables in (("orders", {}), ("mails", {"RQFAST_QUEUE": "mails"})):

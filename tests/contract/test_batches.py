@@ -187,6 +187,7 @@ SETTLE: dict[str, Callable[[Any, Any], Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", SETTLE)
 def test_of_two_settlements_made_together_the_first_counts(q: Queue, first: str) -> None:
     view = q.open()
@@ -348,6 +349,7 @@ def test_a_hundred_published_into_a_parked_group_do_not_free_it(q: Queue, clock:
 # -- threads ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_threads_share_a_transport(q: Queue) -> None:
     """Sixteen threads publish, claim and acknowledge at once: each message is done once, in order."""
     view = q.open()

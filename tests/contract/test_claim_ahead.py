@@ -63,6 +63,7 @@ def test_groups_that_were_returned_unused_keep_their_turn(q: Queue) -> None:
     assert [other.claim_many(limit=1)[0].event for _ in range(30)] == [*range(1, 30), 0]
 
 
+@pytest.mark.slow
 def test_leases_return_when_half_of_their_time_is_over(q: Queue) -> None:
     """The caller needs the other half for its work."""
     view, other = q.open(**AHEAD), q.open()
@@ -90,6 +91,7 @@ def test_an_ack_in_the_background_that_fails(q: Queue, caplog: pytest.LogCapture
     assert strict.stats().messages == 2
 
 
+@pytest.mark.slow
 def test_an_ack_is_saved_at_the_end_of_a_program(tmp_path: Path) -> None:
     """It closes the queues that are still open."""
     script = """

@@ -78,6 +78,7 @@ def silent_url() -> Iterator[str]:
         yield f"http://127.0.0.1:{server.getsockname()[1]}"
 
 
+@pytest.mark.slow
 def test_closing_ends_an_opening_that_gets_no_answer(silent_url: str) -> None:
 
     async def script() -> None:

@@ -20,6 +20,8 @@ from tests.contract.test_fork_safety import run
 from tests.contract.test_left_behind import open_files
 from tests.hub import HubInThread
 
+pytestmark = pytest.mark.slow
+
 OPTIONS: dict[str, dict[str, Any]] = {"plain": {}, "claim_ahead": {"claim_ahead": 8}, "ack_soon": {"ack_soon": True}}
 
 

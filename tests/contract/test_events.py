@@ -184,6 +184,7 @@ def test_nan_is_written_as_null(q: Queue) -> None:
     assert through(q.open(), [math.nan, math.inf]).raw == "[null,null]"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 2**20, 2**23], ids=["1 byte", "1 MiB", "8 MiB"])
 def test_payloads_of_any_size(q: Queue, size: int) -> None:
     view = q.open()

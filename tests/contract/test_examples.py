@@ -27,10 +27,12 @@ def test_they_are_found() -> None:
     assert len(EXAMPLES) >= 8
 
 
+@pytest.mark.slow
 def test_the_examples_run_on_the_embedded_backend(tmp_path: Path) -> None:
     assert run_programs(tmp_path, [block.text for block in EXAMPLES]) == [block.output for block in EXAMPLES]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("default_q", SYNC, indirect=True)
 @pytest.mark.not_on("embedded", reason="the test above runs them there")
 @pytest.mark.parametrize("block", EXAMPLES, ids=lambda block: block.name)
@@ -42,6 +44,7 @@ def test_the_example_runs_with_this_url(default_q: Queue, tmp_path: Path, block:
     assert sorted(ran.stdout.splitlines()) == sorted(block.output.splitlines())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("q", SYNC, indirect=True)
 def test_the_demo_runs_with_this_url(q: Queue, tmp_path: Path) -> None:
     rows = tmp_path / "rows.jsonl"

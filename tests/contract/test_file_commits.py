@@ -25,6 +25,8 @@ from tests.cluster import wait_until
 from tests.contract.processes import CONTEXT, HAS_FORK, join_all
 from tests.script import run_python
 
+pytestmark = pytest.mark.slow
+
 NEVER = 600.0
 SECONDS = 30.0
 FRUITLESS_COMMITS = 25

@@ -57,6 +57,7 @@ def shrinking_threads() -> list[threading.Thread]:
     return [thread for thread in threading.enumerate() if thread.name == "rqfast: shrink"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mode", "empty"),
     [("sync", ack_all), ("async", purge), ("hub", ack_all), ("sync", drop_dead_letters), ("async", end_history)],
@@ -74,6 +75,7 @@ def test_an_idle_file_shrinks(tmp_path: Path, mode: str, empty: Callable[[View],
         wait_until("the thread to end", lambda: not shrinking_threads())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("colour", ["sync", "async"])
 def test_closing_shrinks_the_file_and_keeps_the_other_messages(tmp_path: Path, colour: str) -> None:
     path = tmp_path / "queue.db"
@@ -88,6 +90,7 @@ def test_closing_shrinks_the_file_and_keeps_the_other_messages(tmp_path: Path, c
     assert call("verify", "--url", str(path)).status == 0
 
 
+@pytest.mark.slow
 def test_a_busy_file_shrinks(tmp_path: Path) -> None:
     path = tmp_path / "queue.db"
     with rqfast.connect(path) as queue:
@@ -102,6 +105,7 @@ def test_a_busy_file_shrinks(tmp_path: Path) -> None:
         wait_until("the file to shrink", is_small, 60)
 
 
+@pytest.mark.slow
 def test_a_steady_load_keeps_its_pages(tmp_path: Path) -> None:
     """Real time must pass, so that the file could shrink between two bursts."""
     path = tmp_path / "queue.db"
@@ -133,6 +137,7 @@ def test_the_thread_ends_with_a_queue_that_is_not_closed(tmp_path: Path) -> None
     assert os.listdir(tmp_path) == ["queue.db"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("auto_vacuum", [0, 1])
 def test_a_file_of_the_application_keeps_its_settings(tmp_path: Path, auto_vacuum: int) -> None:
     path = tmp_path / "app.db"

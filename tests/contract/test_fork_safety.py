@@ -31,11 +31,13 @@ def run(program: Callable[..., None], *arguments: Any) -> None:
     join_all([process], 110)
 
 
+@pytest.mark.slow
 @in_each_order
 def test_processes_end_in_every_way(tmp_path: Path, order: tuple[str, ...]) -> None:
     run(programs.end_in_order, tmp_path / "q.db", "plain", order, list(product(ENDINGS, repeat=3)))
 
 
+@pytest.mark.slow
 @in_each_order
 @pytest.mark.parametrize("kind", OTHER_KINDS)
 def test_other_kinds_of_children(tmp_path: Path, kind: str, order: tuple[str, ...]) -> None:
@@ -48,15 +50,18 @@ def test_the_parent_ends_before_the_first_call_of_the_child(tmp_path: Path, kind
     run(programs.parent_ends_first, tmp_path / "q.db", kind, kind in CROSSING)
 
 
+@pytest.mark.slow
 @on_both_dispatchers
 def test_threads_fork_while_others_work(tmp_path: Path, options: dict[str, Any]) -> None:
     run(programs.fork_in_threads, tmp_path / "q.db", options)
 
 
+@pytest.mark.slow
 def test_a_fork_in_the_middle_of_a_call(tmp_path: Path) -> None:
     run(programs.fork_inside_calls, tmp_path / "q.db")
 
 
+@pytest.mark.slow
 def test_handlers_fork(tmp_path: Path) -> None:
     run(programs.fork_in_handlers, tmp_path / "q.db")
 
@@ -74,6 +79,7 @@ def test_a_child_closes_an_async_transport(tmp_path: Path) -> None:
     run(programs.child_closes_async, tmp_path / "q.db")
 
 
+@pytest.mark.slow
 def test_clients_of_a_hub_fork(tmp_path: Path) -> None:
     with HubInThread(str(tmp_path / "q.db")) as hub:
         run(programs.fork_in_threads, tmp_path / "q.db", {"hub": hub.address})

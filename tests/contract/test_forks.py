@@ -43,6 +43,7 @@ def sq(request: pytest.FixtureRequest) -> Iterator[Queue]:
     q.close()
 
 
+@pytest.mark.slow
 def test_a_fork_while_other_threads_work(sq: Queue) -> None:
     """Calls pending at the fork belong to the parent and run once. A child claims with its own worker id."""
     q = sq
@@ -54,6 +55,7 @@ def test_a_fork_while_other_threads_work(sq: Queue) -> None:
     assert not any(group.startswith("child") for group, _ in rows)
 
 
+@pytest.mark.slow
 def test_a_fork_on_a_loop_with_calls_in_flight(sq: Queue) -> None:
     """The parent completes them. The child cannot use a transport of another loop."""
     q = sq

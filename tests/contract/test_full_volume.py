@@ -78,6 +78,7 @@ def drain(view: View, limit: int = 5000) -> int:
     return done
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 2100, 1_000_000])
 def test_large_claims_and_a_purge_empty_a_full_queue(view: View, size: int) -> None:
     stored = fill(view, "x" * size)
@@ -90,6 +91,7 @@ def test_large_claims_and_a_purge_empty_a_full_queue(view: View, size: int) -> N
     view.publish("g", "x" * size)
 
 
+@pytest.mark.slow
 def test_single_calls_empty_a_full_queue(view: View, any_path: Path) -> None:
     stored = until_refused(lambda number: view.publish(f"g{number % 20}", EVENT * 5))
     assert stored > 80
@@ -100,12 +102,14 @@ def test_single_calls_empty_a_full_queue(view: View, any_path: Path) -> None:
     view.publish("g", EVENT * 5)
 
 
+@pytest.mark.slow
 def test_small_messages_leave_room_to_claim_a_very_large_one(any_path: Path) -> None:
     with rqfast.connect(any_path, **SHORT) as queue:
         queue.publish("large", "x" * 2_000_000)
         assert fill(queue, "x" * 500) + 1 == drain(queue)
 
 
+@pytest.mark.slow
 def test_runs_empty_one_long_group(view: View) -> None:
     stored = fill(view, groups=1)
     view.nack(view.claim_run(limit=1000)[0])
@@ -115,6 +119,7 @@ def test_runs_empty_one_long_group(view: View) -> None:
     assert stored == 0
 
 
+@pytest.mark.slow
 def test_each_way_to_publish_is_refused(any_path: Path) -> None:
     with rqfast.connect(any_path, **SHORT) as queue, closing(sqlite3.connect(any_path)) as db:
         db.execute("CREATE TABLE jobs(id INTEGER PRIMARY KEY, payload TEXT, until REAL)")
@@ -146,6 +151,7 @@ def test_publishes_on_a_connection_of_the_user_leave_room(any_path: Path) -> Non
         db.commit()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_hub", [False, True])
 def test_claims_and_acks_succeed_next_to_refused_publishes(path: Path, has_hub: bool) -> None:
     """The producers try again at once, so each transaction has some of their messages."""
@@ -179,6 +185,7 @@ def test_claims_and_acks_succeed_next_to_refused_publishes(path: Path, has_hub: 
         assert drain(queue) == stored - 8
 
 
+@pytest.mark.slow
 def test_messages_in_the_background_wait_for_room(path: Path) -> None:
     with rqfast.connect(path, **SHORT) as worker, rqfast.connect(path) as producer:
         fill(worker)
@@ -202,6 +209,7 @@ def test_messages_in_the_background_do_not_hold_up_their_own_connection(path: Pa
         queue.publish("late", EVENT)
 
 
+@pytest.mark.slow
 def test_follow_ups_may_use_half_of_the_reserve(view: View) -> None:
     stored = fill(view)
     leases = view.claim_many(limit=100)
@@ -211,6 +219,7 @@ def test_follow_ups_may_use_half_of_the_reserve(view: View) -> None:
     assert drain(view) == stored - len(leases) + acked
 
 
+@pytest.mark.slow
 def test_a_worker_empties_a_full_queue(any_path: Path) -> None:
     with rqfast.connect(any_path, **SHORT) as queue:
         stored = fill(queue, groups=50)
@@ -224,6 +233,7 @@ def test_a_worker_empties_a_full_queue(any_path: Path) -> None:
         assert (counts.acked, counts.failed, queue.stats().messages) == (2 * stored, 0, 0)
 
 
+@pytest.mark.slow
 def test_a_history_leaves_room(any_path: Path) -> None:
     with rqfast.connect(any_path, **SHORT) as queue:
         queue.keep_history(3600)
@@ -233,6 +243,7 @@ def test_a_history_leaves_room(any_path: Path) -> None:
         queue.publish("g", EVENT * 5)
 
 
+@pytest.mark.slow
 def test_dead_letters_can_be_redriven_and_dropped(any_path: Path) -> None:
     with rqfast.connect(any_path, **SHORT) as queue:
         stored = fill(queue)
@@ -244,6 +255,7 @@ def test_dead_letters_can_be_redriven_and_dropped(any_path: Path) -> None:
         queue.publish("g", EVENT * 5)
 
 
+@pytest.mark.slow
 def test_the_first_purge_works_with_many_dedup_ids(any_path: Path) -> None:
     with rqfast.connect(any_path, **SHORT) as queue:
         with pytest.raises(PublishIncomplete, match=REFUSED) as caught:
@@ -269,6 +281,7 @@ def consume(path: str) -> None:
         drain(queue)
 
 
+@pytest.mark.slow
 def test_several_processes_fill_and_empty_a_larger_volume(tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk", "80m") as disk:
         path = str(disk / "queue.db")

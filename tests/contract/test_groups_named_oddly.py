@@ -62,6 +62,7 @@ def take(view: View, worker_id: str = "w") -> Lease:
     return lease
 
 
+@pytest.mark.slow
 def test_a_group_of_any_name_is_worked(q: Queue) -> None:
     view = q.open()
     for name, group in NAMES.items():

@@ -69,6 +69,7 @@ def test_the_repr_of_a_transport_that_did_not_open(kind: Any) -> None:
     assert repr(kind.__new__(kind)) == f"<{kind.__name__} not open>"
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="limits what POSIX limits")
 @pytest.mark.parametrize("colour", ["sync", "async"])
 @pytest.mark.parametrize("engine", IN_PROCESS)

@@ -80,6 +80,7 @@ REASONS: dict[str, Callable[[View, Queue], None]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", REASONS)
 def test_a_claim_that_finds_nothing_writes_nothing(q: Queue, reason: str) -> None:
     view = q.open()
@@ -196,6 +197,7 @@ def test_a_settlement_wakes_a_waiting_claim(q: Queue, how: str) -> None:
     assert woken(future).group_id == "g"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["lease", "parking", "delay", "deferral"])
 def test_the_end_of_what_holds_a_group_wakes_a_waiting_claim(q: Queue, how: str) -> None:
     view = q.open(max_poll=NEVER)
@@ -220,6 +222,7 @@ def test_a_lease_that_ends_long_after_the_wait_wakes_nobody(q: Queue) -> None:
     assert view.claim("w", wait=0.3) is None
 
 
+@pytest.mark.slow
 @pytest.mark.not_on("three nodes", reason="of nodes, one is enough")
 def test_a_claim_that_waits_shortly_beside_one_that_waits_long(q: Queue) -> None:
     """The short claim is sent because there was work, and returns while the long one waits for a distant poll."""

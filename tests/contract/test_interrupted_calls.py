@@ -118,6 +118,7 @@ def interrupt(q, clock, name, steps):
 each_interruption = pytest.mark.parametrize(("name", "steps"), list(itertools.product(CASES, (1, 2))))
 
 
+@pytest.mark.slow
 @each_interruption
 def test_the_queue_works_after_an_interruption(q, clock, name, steps):
     view = interrupt(q, clock, name, steps)
@@ -132,6 +133,7 @@ def test_the_queue_works_after_an_interruption(q, clock, name, steps):
     assert command(q, "verify").ok
 
 
+@pytest.mark.slow
 @each_interruption
 def test_a_repetition_finishes_the_job(q, clock, name, steps):
     view = interrupt(q, clock, name, steps)
@@ -148,6 +150,7 @@ def test_a_claim_of_the_last_group_finds_it_after_an_interrupted_removal(q, cloc
     assert view.claim(group_id=f"{LIMITED}{COUNT - 1}", wait=30) is not None
 
 
+@pytest.mark.slow
 def test_a_limit_that_is_set_again_after_an_interrupted_removal_holds_and_moves(q, clock):
     view = interrupt(q, clock, "end_limit", 1)
     view.limit(LIMITED, running=500)
@@ -168,6 +171,7 @@ def test_the_command_finishes_an_interrupted_removal(q):
     assert "has no limit" in command(q, "limits", "remove", LIMITED).err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("words", "left"), [(["redrive"], COUNT), (["drop", "--yes"], 0)])
 def test_a_command_with_an_example_can_be_repeated(q, words, left):
     view = q.open()

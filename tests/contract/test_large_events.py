@@ -33,6 +33,7 @@ def events(t, group):
     return [(one.seq, one.event) for one in t.peek(group, 1000)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [20, 100, 101, 330])
 @pytest.mark.parametrize("has_keys", [False, True])
 def test_large_events_keep_their_seqs_and_order(q, count, has_keys):

@@ -56,6 +56,7 @@ def stir(view, clock, dice, names):
         clock.advance(dice.choice((0, 0.25)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(size(4, 20)))
 def test_the_numbers_agree_with_the_states_of_all_groups(q, clock, seed):
     dice, view = random.Random(seed), q.open(clock=clock)

@@ -133,6 +133,7 @@ def test_a_pickled_lease_is_checked(field: int, value: object) -> None:
         make((*state[:field], value, *state[field + 1 :]))
 
 
+@pytest.mark.slow
 def test_a_long_chain_of_leases_is_freed() -> None:
     lease: Lease = Lease(1, "g", None)
     for _ in range(1_000_000):

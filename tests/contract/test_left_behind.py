@@ -22,6 +22,8 @@ from rqfast.call_future import wait_until_done
 from tests.contract.conftest import ENGINES
 from tests.contract.views import Queue, View, queue_name
 
+pytestmark = pytest.mark.slow
+
 THREADS = 64
 ROUNDS = 10
 CLAIMS = 10_000

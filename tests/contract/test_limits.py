@@ -128,6 +128,7 @@ def test_the_reason_of_a_dead_letter_at_its_limit(sq: Queue) -> None:
 # -- numbers -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_hundred_thousand_groups(sq: Queue) -> None:
     view = sq.open()
     view.publish_many((f"g{n}", n) for n in range(GROUPS))
@@ -145,6 +146,7 @@ def test_a_hundred_thousand_groups(sq: Queue) -> None:
     assert count(sq, "groups") == 0
 
 
+@pytest.mark.slow
 def test_publishes_started_all_at_once(sq: Queue) -> None:
     """They queue up in order, with no extra requests or tasks, and their memory is freed."""
 

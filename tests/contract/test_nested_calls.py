@@ -142,6 +142,7 @@ def test_a_nested_call_in_the_same_transaction_of_the_caller(queue: Any, tmp_pat
     assert [message.seq for message in queue.peek("g", limit=1000)] == sorted(confirmed)
 
 
+@pytest.mark.slow
 def test_closing_at_any_line(tmp_path: Path) -> None:
     url = f"sqlite:///{tmp_path.as_posix()}/queue.db"
     queue = rqfast.connect(url, synchronous="OFF")

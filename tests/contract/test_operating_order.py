@@ -60,6 +60,7 @@ def test_a_purge_in_steps_spares_what_is_published_between_them(run: Callable[[S
     run(script)
 
 
+@pytest.mark.slow
 def test_a_purge_takes_what_a_redrive_before_it_brings_back(run: Callable[[Script], None]) -> None:
     async def script(t: Any) -> None:
         await t.publish_many((f"g{n % 500}", n) for n in range(4500))

@@ -134,6 +134,7 @@ def test_a_paused_queue_hides_all_priorities(q: Queue, min_priority: int) -> Non
     assert len(other.claim_many("w", 60, 10, min_priority)) == 2 * (5 - min_priority)
 
 
+@pytest.mark.slow
 @BOTH
 def test_idle_claims_write_nothing_while_paused(q: Queue, what: str | None) -> None:
     view, other = q.open(), q.open()
@@ -197,6 +198,7 @@ def test_other_calls_that_free_a_message_wake_too(q: Queue, how: str) -> None:
     assert lease is not None and lease.event == (2 if how in ("delete", "purge") else 1)
 
 
+@pytest.mark.slow
 @BOTH
 def test_a_pause_holds_in_all_processes(q: Queue, what: str | None) -> None:
     view = q.open()

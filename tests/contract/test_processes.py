@@ -21,6 +21,8 @@ from tests.contract.processes import (
 from tests.contract.views import Lease, Queue, View
 from tests.selection import size
 
+pytestmark = pytest.mark.slow
+
 # Messages, groups and processes of the large run.
 LARGE = size((3_000, 100, 6), (10_000, 200, 8))
 # The same for workers that take one message at a time.

@@ -32,6 +32,7 @@ def keep_working(view, what, condition):
     wait_until(what, after_a_call, timeout=60, every=0.01)
 
 
+@pytest.mark.slow
 def test_repeated_imports_keep_only_the_ids_of_their_window(q, clock):
     view = q.open(clock=clock, dedup_window=10)
     for night in range(3):

@@ -234,6 +234,7 @@ def test_what_stood_in_line_at_close_is_told(q: Queue) -> None:
     run_async(work(), "a close with messages in line")
 
 
+@pytest.mark.slow
 @pytest.mark.not_on("async", reason="the loop ends first, so it is closed or flushed by hand")
 def test_a_script_that_ends_has_sent_all(q: Queue, tmp_path: Path) -> None:
     script = (

@@ -48,6 +48,7 @@ def test_a_run_is_published_at_its_time(q: Queue, clock: Clock) -> None:
     assert (schedule.last_at, schedule.next_at) == (start + 20 * MINUTE, start + 25 * MINUTE)
 
 
+@pytest.mark.slow
 def test_a_waiting_claim_gets_the_run(q: Queue) -> None:
     view = q.open()
     view.schedule("s", timedelta(seconds=1), "a", 1)
@@ -151,6 +152,7 @@ def test_a_run_that_has_begun_is_not_replaced(q: Queue, clock: Clock) -> None:
     assert runs(view) == [start + HOUR, start + 2 * HOUR]
 
 
+@pytest.mark.slow
 def test_cron_follows_the_time_of_day_if_the_queue_is_ahead(q: Queue) -> None:
     pytest.importorskip("cronsim")
     q.open().publish("b", 1, delay=DAY)

@@ -128,6 +128,7 @@ def test_messages_of_groups_without_a_row_are_found(default_q: Queue) -> None:
     assert order(view) == [("orphan", 1)]
 
 
+@pytest.mark.slow
 def test_an_old_database_is_upgraded_once(default_q: Queue) -> None:
     """Eight open it at once, then one. Nothing is lost or repeated."""
     make_old(default_q)

@@ -50,6 +50,7 @@ def written(q: Queue, own: str) -> list[int]:
     return [n for (n,) in q.sql(f"SELECT n FROM {own} ORDER BY n")]
 
 
+@pytest.mark.slow
 def test_calls_with_statements_share_commits(q: Queue, own: str) -> None:
     q.open()
     before = q.entries()

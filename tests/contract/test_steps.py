@@ -252,6 +252,7 @@ SETTLEMENTS: dict[str, Callable[[Any, Lease[Any]], Awaitable[Any]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SETTLEMENTS)
 def test_settling_and_operating(aq: Queue, name: str) -> None:
     """The call is applied fully or not at all. No message is lost, duplicated or still leased."""
@@ -277,6 +278,7 @@ def test_settling_and_operating(aq: Queue, name: str) -> None:
 # -- opening and closing -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["entered", "first call"])
 def test_opening_and_closing(aq: Queue, how: str) -> None:
     """No task, session or connection is left. The message may be stored."""

@@ -134,6 +134,7 @@ def goes_on(told: Told, leases: list[Lease]) -> None:
     assert len(told.refused) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("colour", COLOURS)
 def test_a_full_disk(tmp_path: Path, colour: str) -> None:
     with small_disk(tmp_path / "disk", "3m") as disk:
@@ -171,6 +172,7 @@ def in_child(work: Callable[..., None], *args: Any) -> None:
     join_all([process], 60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("colour", COLOURS)
 def test_files_that_may_not_grow(tmp_path: Path, colour: str) -> None:
     """`ulimit -f`."""
@@ -222,6 +224,7 @@ def read_only(folder: str) -> None:
     assert sorted(os.listdir(folder)) == ["queue.db"]
 
 
+@pytest.mark.slow
 def test_a_file_or_a_folder_that_is_read_only(tmp_path: Path) -> None:
     in_child(read_only, str(tmp_path))
 

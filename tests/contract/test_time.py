@@ -28,6 +28,7 @@ def work_off(view: View) -> list[Any]:
     return events
 
 
+@pytest.mark.slow
 def test_workers_an_hour_apart_never_take_each_others_leases(q: Queue) -> None:
     view = q.open()
     view.publish("g", 1)
@@ -44,6 +45,7 @@ def test_workers_an_hour_apart_never_take_each_others_leases(q: Queue) -> None:
         assert slow.call("claim", "slow", 600) is None
 
 
+@pytest.mark.slow
 def test_a_worker_that_starts_an_hour_ahead_takes_no_lease(q: Queue) -> None:
     """Its wall clock may advance the queue's time after idle hours, but not during use."""
     view = q.open()
@@ -66,6 +68,7 @@ def test_a_worker_that_starts_an_hour_ahead_takes_no_lease(q: Queue) -> None:
     view.ack(lease)
 
 
+@pytest.mark.slow
 def test_a_lease_ends_for_workers_an_hour_apart(q: Queue) -> None:
     """It ends on time, whichever worker holds it or claims next."""
     view = q.open()
@@ -81,6 +84,7 @@ def test_a_lease_ends_for_workers_an_hour_apart(q: Queue) -> None:
         assert ends[-1] - ends[1] < 60, "an hour went by"
 
 
+@pytest.mark.slow
 def test_delays_and_parking_hold_across_workers_an_hour_apart(q: Queue) -> None:
     view = q.open()
     with remotes(q.address, HOUR, -HOUR) as (fast, slow):
@@ -96,6 +100,7 @@ def test_delays_and_parking_hold_across_workers_an_hour_apart(q: Queue) -> None:
         assert lease is not None and lease.event == 2
 
 
+@pytest.mark.slow
 def test_publishers_whose_clocks_differ_are_worked_in_order_of_commit(q: Queue) -> None:
     view = q.open()
     with remotes(q.address, 1.0, -1.0) as (fast, slow):
@@ -104,6 +109,7 @@ def test_publishers_whose_clocks_differ_are_worked_in_order_of_commit(q: Queue) 
     assert work_off(view) == list(range(20))
 
 
+@pytest.mark.slow
 def test_publishers_an_hour_apart_are_worked_in_order_of_commit(q: Queue) -> None:
     view = q.open()
     with remotes(q.address, HOUR, -HOUR) as (fast, slow):
@@ -112,6 +118,7 @@ def test_publishers_an_hour_apart_are_worked_in_order_of_commit(q: Queue) -> Non
     assert work_off(view) == list(range(20))
 
 
+@pytest.mark.slow
 def test_what_others_did_is_seen_by_the_next_claim(q: Queue) -> None:
     """Once a call has returned in one process, claims in others see its effect, whatever their clocks."""
     view = q.open()
@@ -129,6 +136,7 @@ def test_what_others_did_is_seen_by_the_next_claim(q: Queue) -> None:
             assert view.claim("w") is None
 
 
+@pytest.mark.slow
 def test_transports_of_one_process_see_each_other_at_once(q: Queue) -> None:
     one, two = q.open(), q.open()
     for n in range(30):
@@ -152,6 +160,7 @@ def test_transports_of_one_process_are_worked_in_order_of_commit(q: Queue) -> No
     assert work_off(views[0]) == list(range(30))
 
 
+@pytest.mark.slow
 def test_a_wall_clock_stepped_back_stops_nothing(q: Queue) -> None:
     view = q.open()
     with remotes(q.address, HOUR) as (worker,):

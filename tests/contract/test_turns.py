@@ -49,6 +49,7 @@ def test_groups_are_served_in_turns(q: Queue) -> None:
     assert rounds[0] == rounds[1]
 
 
+@pytest.mark.slow
 def test_a_backlog_gets_its_turns_beside_groups_that_trickle(q: Queue) -> None:
     view = q.open()
     view.publish_many([("backlog", n) for n in range(60)])

@@ -131,6 +131,7 @@ def real(q: Queue, text: str) -> str:
     return text.replace("{messages!r}", "'" + names["messages"].strip('"') + "'").format(**names)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", DERIVED)
 def test_what_is_derived_is_mended(q: Queue, clock: Clock, damage: str) -> None:
     view = fill(q, clock)
@@ -156,6 +157,7 @@ def test_what_is_derived_is_mended(q: Queue, clock: Clock, damage: str) -> None:
     sound(look(q))
 
 
+@pytest.mark.slow
 def test_many_groups_are_mended(q: Queue, clock: Clock) -> None:
     view = q.open(clock=clock)
     view.publish_many((f"g{n}", n) for n in range(12_000))
@@ -189,6 +191,7 @@ OTHER = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", OTHER)
 def test_what_is_not_derived_is_named(q: Queue, clock: Clock, damage: str) -> None:
     fill(q, clock)
@@ -202,6 +205,7 @@ def test_what_is_not_derived_is_named(q: Queue, clock: Clock, damage: str) -> No
         assert not any("~a" in found.text for found in report.findings), "tokens are not told"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [*INDEXES, *VIEWS])
 def test_an_index_or_view_that_is_missing_is_made_anew(q: Queue, clock: Clock, name: str) -> None:
     view = fill(q, clock)
@@ -272,6 +276,7 @@ def test_a_column_that_is_missing_is_named(q: Queue, clock: Clock) -> None:
     assert [(found.check, found.subject) for found in report.findings] == [("tables", "headers")]
 
 
+@pytest.mark.slow
 def test_nothing_is_found_while_it_is_used(q: Queue) -> None:
     """Every check under load finds sound bookkeeping. Comparing the nodes may have to wait."""
     load = Load(publishers=2, workers=4, count=150)

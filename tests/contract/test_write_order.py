@@ -20,7 +20,7 @@ from tests.contract.processes import CONTEXT, join_all, remotes
 from tests.contract.test_locked import held
 from tests.contract.views import Address
 
-pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="Windows has no lock with a queue")
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform == "win32", reason="Windows has no lock with a queue")]
 
 PROCESSES = 4
 MESSAGES = 1000

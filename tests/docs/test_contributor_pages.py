@@ -32,6 +32,14 @@ def test_each_name_is_in_the_code(page: str) -> None:
         assert re.search(rf"def {member}\(|\b{member}:", bodies), f"{owner}.{member}"
 
 
+def test_each_package_has_its_test_folders() -> None:
+    rows = re.findall(r"^\| (`\w+/`.*) \| (`tests/.*) \|$", read("CONTRIBUTING.md"), re.MULTILINE)
+    packages = [name for cell, _ in rows for name in re.findall(r"`(\w+)/`", cell)]
+    assert sorted(packages) == sorted(["core", *(path.parent.name for path in ROOT.glob("src/rqfast/*/__init__.py"))])
+    folders = {path.parent.name for path in ROOT.glob("tests/*/test_*.py")}
+    assert set(re.findall(r"`tests/(\w+)`", read("CONTRIBUTING.md"))) == folders
+
+
 def test_the_sql_example_is_sent_as_shown() -> None:
     written, sent = re.findall(r"```sql\n(.*?)\n```", read("CONTRIBUTING.md"), re.DOTALL)
     (text,) = SqlFiles(read_files() | {"example.sql": written}).templates("example.sql").values()

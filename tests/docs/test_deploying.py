@@ -116,6 +116,7 @@ def test_systemd_accepts_the_unit(name: str, tmp_path: Path) -> None:
 # -- KEDA -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_keda_scales_by_groups_that_can_be_worked_on(tmp_path: Path) -> None:
     with rqfast.connect(tmp_path / "shop.db", queue="shop") as queue:
         for customer in range(4):

@@ -28,6 +28,7 @@ def test_they_are_found() -> None:
     assert {"docs/queue.md", "docs/subscriptions.md", "docs/monitoring.md"} <= {block.page for block in EXAMPLES}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", dict.fromkeys(block.page for block in EXAMPLES))
 def test_the_examples_run(page: str, tmp_path: Path) -> None:
     examples = [block for block in EXAMPLES if block.page == page]

@@ -1,4 +1,4 @@
-"""A normal run has the tests that the guarantees name, and obeys the marks of `tests/selection.py`."""
+"""A normal run has the tests that the guarantees name, and obeys its marks. `make check` covers each folder."""
 
 import os
 import re
@@ -11,6 +11,12 @@ import pytest
 ROOT = Path(__file__).parents[2]
 PROOFS = (ROOT / "docs" / "proofs.md").read_text(encoding="utf-8")
 TEST_NAME = re.compile(r"`(\w+/\w+\.py::\w+)`")
+MAKEFILE = (ROOT / "Makefile").read_text(encoding="utf-8")
+# The folders of which `make check` runs nothing, with the reason.
+NOT_IN_CHECK = {
+    "fuzz": "its tests search through many random inputs",
+    "typing": "each test starts a type checker",
+}
 SAMPLE = """
 import pytest
 
@@ -39,6 +45,7 @@ def collect_sample(folder: Path, mark: str) -> subprocess.CompletedProcess[str]:
     return collect(folder, "-p", "tests.conftest")
 
 
+@pytest.mark.slow
 def test_each_rule_runs_on_a_real_node() -> None:
     rules = re.findall(r"^\| \*\*\d+\..*", PROOFS, re.MULTILINE)
     tests = [{f"tests/{name}" for name in TEST_NAME.findall(rule) if not name.startswith("unit/")} for rule in rules]
@@ -49,6 +56,15 @@ def test_each_rule_runs_on_a_real_node() -> None:
     assert named - {line.partition("[")[0] for line in done.stdout.splitlines()} == set()
 
 
+def test_make_check_has_tests_of_each_folder() -> None:
+    (marks,) = re.findall(r"^check:.*\n\t.* -m pytest -m '(.*?)'", MAKEFILE, re.MULTILINE)
+    done = collect(ROOT, "-m", marks)
+    assert done.returncode == 0, done.stdout + done.stderr
+    folders = {path.parent.name for path in ROOT.glob("tests/*/test_*.py")}
+    assert folders - set(re.findall(r"^tests/(\w+)/.*::", done.stdout, re.MULTILINE)) == set(NOT_IN_CHECK)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mark", "ids"),
     [
@@ -61,6 +77,7 @@ def test_every_case_runs_unless_a_mark_names_some(tmp_path: Path, mark: str, ids
     assert re.findall(r"test_sample\[(.*)\]", collect_sample(tmp_path, mark).stdout) == ids
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mark", ["normal_run('one node-sync-kill', 'typo')", "not_on('typo')"])
 def test_an_unknown_name_in_a_mark_is_an_error(tmp_path: Path, mark: str) -> None:
     done = collect_sample(tmp_path, mark)

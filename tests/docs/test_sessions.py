@@ -15,7 +15,10 @@ from tests.docs.pages import Block, blocks
 from tests.docs.session import Session
 from tests.script import run_python
 
-pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="the pages show a POSIX shell, and Ctrl-C in it")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(sys.platform == "win32", reason="the pages show a POSIX shell, and Ctrl-C in it"),
+]
 
 CLUSTER = "The same on a cluster"
 

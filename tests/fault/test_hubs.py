@@ -44,6 +44,7 @@ def url(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[str]:
         yield cluster.url
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.normal_run("file-killed", "three nodes-killed", "three nodes-restarted", "three nodes-paused")
 def test_nothing_is_lost_doubled_or_out_of_order(url: str, fault: str) -> None:
@@ -97,6 +98,7 @@ async def work_through_faults(url: str, fault: str) -> None:
     assert handled == published
 
 
+@pytest.mark.slow
 def test_clients_share_transactions(url: str) -> None:
     async def scenario() -> None:
         queue = queue_name()
@@ -113,6 +115,7 @@ def test_clients_share_transactions(url: str) -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_a_publish_wakes_a_claim_of_another_process(url: str) -> None:
     async def scenario() -> None:
         options: dict[str, Any] = {"queue": queue_name(), "max_poll": 60.0}
@@ -184,6 +187,7 @@ def test_a_queue_in_memory_needs_no_hub(tmp_path: Path, monkeypatch: pytest.Monk
         assert client.publish("g", 1) == 1
 
 
+@pytest.mark.slow
 def test_a_hub_stops_while_its_clients_are_busy(tmp_path: Path) -> None:
     url = str(tmp_path / "queue.db")
 

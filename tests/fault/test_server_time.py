@@ -217,6 +217,7 @@ def test_the_next_leader_tells_another_time(mortal: FaultyQueue, offs: tuple[flo
     check_each(lambda: mortal.open(timeout=30), [another_leads(off) for off in offs[1:]])
 
 
+@pytest.mark.slow
 def test_the_dev_server_comes_back_with_another_time(tmp_path: Path) -> None:
     """Restart it with `--clock-skew`."""
     servers = [DevServer(tmp_path / "q.db").__enter__()]

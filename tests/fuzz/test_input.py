@@ -20,6 +20,8 @@ from tests.cli import command
 from tests.fuzz.test_replies import FUZZ
 from tests.selection import size
 
+pytestmark = pytest.mark.slow
+
 REFUSED = (InvalidMessage, ConfigError, TypeError)
 
 anything = st.recursive(

@@ -23,6 +23,8 @@ from tests.fuzz.damage import _spoilt, damages
 from tests.proxy import Change, Exchange, Proxy, is_write
 from tests.selection import size
 
+pytestmark = pytest.mark.slow
+
 FUZZ = settings(
     deadline=None,
     derandomize=True,

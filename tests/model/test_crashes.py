@@ -15,6 +15,8 @@ from tests.contract.processes import HAS_FORK
 
 from . import dying
 
+pytestmark = pytest.mark.slow
+
 LATER = dying.NOW + 1000
 
 

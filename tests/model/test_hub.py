@@ -21,6 +21,8 @@ from rqfast.sql import Statements
 from .hub import OWN_STATEMENTS, simulate
 from .test_mutants import Edit
 
+pytestmark = pytest.mark.slow
+
 # A nightly run sets 1,000,000 steps. A second has about 20 calls.
 RUNS = max(int(os.environ.get("RQFAST_MODEL_STEPS", "10000")) // 1250, 1)
 SECONDS = 20

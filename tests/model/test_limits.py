@@ -217,6 +217,7 @@ class History:
         assert all(limit.waiting == 0 for limit in self.queue.limits())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(100 if RUN_ALL else 12))
 @pytest.mark.parametrize("has_runs", [False, True])
 def test_no_limit_is_exceeded_and_no_group_waits_forever(seed: int, has_runs: bool) -> None:

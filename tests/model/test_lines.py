@@ -14,6 +14,8 @@ from rqfast.sql.loader import FILES
 from tests.contract.views import Clock
 from tests.selection import RUN_ALL
 
+pytestmark = pytest.mark.slow
+
 KINDS = ("a/x/", "a/y/", "a/z/", "b/x/", "c")
 FILTERS = (
     {}, {"min_priority": 2}, {"prefix": "a/"}, {"prefix": "a"}, {"prefix": "a/x/"}, {"prefix": "a/y/"},

@@ -98,10 +98,12 @@ def test_the_default_queue_does_what_the_oracle_says() -> None:
     run(QueueMachine, 2 * MACHINE)
 
 
+@pytest.mark.slow
 def test_a_queue_with_a_name_beside_the_default_one_does_what_the_oracle_says() -> None:
     run(TwoQueuesMachine, MACHINE)
 
 
+@pytest.mark.slow
 def test_the_default_queue_with_old_workers_on_it_does_what_the_oracle_says() -> None:
     run(MixedMachine, MACHINE, SEEN_MIXED)
 
@@ -111,11 +113,13 @@ def test_longer_histories_with_old_workers_from_fixed_seeds() -> None:
     histories(None, SEEN_BESIDE, plain=0.5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("queue", [None, "orders"])
 def test_longer_histories_from_fixed_seeds(queue: str | None) -> None:
     histories(queue, SEEN_AT_ALL)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plain", [0.0, 0.3])
 def test_longer_histories_of_runs_in_both_forms(plain: float) -> None:
     histories(None, SEEN_RUNS, runs=0.9, workers=0.6, leasing=0.2, crowd=25, plain=plain)
@@ -132,5 +136,6 @@ def test_longer_histories_of_single_calls_in_a_file() -> None:
     )
 
 
+@pytest.mark.slow
 def test_longer_histories_of_handlers_with_steps() -> None:
     histories(None, SEEN_STEPS, saving=0.4)

@@ -745,6 +745,7 @@ def mutant(name: str) -> Statements:
     return statements
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_model_finds_a_mutant(name: str) -> None:
     statements = mutant(name)
@@ -756,6 +757,7 @@ def test_the_model_finds_a_mutant(name: str) -> None:
     pytest.fail(f"not found in {len(SEEDS)} histories of {STEPS} steps")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["parking does not hold the group back", "deferring keeps the place"])
 def test_the_machine_finds_a_mutant_and_tells_it_in_a_few_steps(name: str) -> None:
     @seed(5)

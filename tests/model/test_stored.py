@@ -30,6 +30,7 @@ GROUPS = ("a/1", "a/2", "a/3", "a/4", "b/1", "b/2", "7", '"\\ü😀')
 FILTERS = (None, None, ("list", '["a/1","7"]'), ("prefix", '["a/","a0"]'), ("indexed", '["b/","b0"]'))
 
 
+@pytest.mark.slow
 def test_histories_that_mix_both_forms():
     counts = sum((drive(STATEMENTS, None, seed, 300, **MIXED) for seed in range(size(5, 30))), Counter())
     seen = ("stored_publish", "stored_ack", "stored_ack_first", "stored_claim_any", "stored_claim_list", "no outcome")
@@ -153,6 +154,7 @@ MUTANTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_comparison_finds_a_mutant(tmp_path, name):
     where, old, new = MUTANTS[name]

@@ -20,6 +20,8 @@ from .plans import EXTRAS, FATES, GROUPS, OPERATIONS, SETTLEMENTS, VISIBILITIES
 from .stores import FileStore, ServerStore
 from .test_stored import MIXED
 
+pytestmark = pytest.mark.slow
+
 # Steps of each history.
 ON_A_FILE = size(100, 200)
 ON_A_SERVER = size(75, 150)

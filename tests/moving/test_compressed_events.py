@@ -49,6 +49,7 @@ print(json.dumps([rqfast.__file__, got]))
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", ["60f7fc7", "eb4eb64"])
 @pytest.mark.timeout(600)  # It may have to compile the release.
 def test_an_older_worker_cannot_decode_a_compressed_event(tmp_path, release):

@@ -25,6 +25,7 @@ GROUPS = 3
 MESSAGES = 30
 
 
+@pytest.mark.slow
 def test_the_contract_of_harel(any_q: MixedQueue) -> None:
     """Each check opens its own queue, in harel's tables."""
 

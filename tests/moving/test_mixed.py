@@ -15,6 +15,8 @@ from tests.contract.views import Clock
 from tests.moving.conftest import MixedQueue
 from tests.selection import size
 
+pytestmark = pytest.mark.slow
+
 MESSAGES = size(160, 2000)
 GROUPS = size(20, 50)
 # Messages published before rqfast opens the queue.

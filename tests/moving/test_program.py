@@ -18,6 +18,8 @@ from tests.plain import first_node
 from tests.script import WARNINGS_ARE_ERRORS
 from tests.selection import size
 
+pytestmark = pytest.mark.slow
+
 HERE = Path(__file__).parent
 ROOT = HERE.parent.parent
 MESSAGES = size(40, 120)

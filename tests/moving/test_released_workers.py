@@ -30,7 +30,7 @@ ROOT = Path(__file__).parents[2]
 SECONDS = 40.0
 
 # The first test compiles the release.
-pytestmark = [pytest.mark.skipif(not HAS_SIGKILL, reason="no SIGKILL here"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not HAS_SIGKILL, reason="no SIGKILL here"), pytest.mark.timeout(600)]
 
 
 def source_of(release):

@@ -107,6 +107,7 @@ def url(request: pytest.FixtureRequest, file: str) -> Iterator[str]:
         yield cluster.url
 
 
+@pytest.mark.slow
 def test_processes_race_for_a_revision_and_this_version_still_opens_the_queue(url: str, later: Later) -> None:
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(later.open, [url] * 4, ["orders", "new"] * 2))
@@ -120,6 +121,7 @@ def test_processes_race_for_a_revision_and_this_version_still_opens_the_queue(ur
     later.verify(url)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_recreated", [False, True])
 def test_this_version_drops_a_queue_of_a_later_revision(file: str, later: Later, is_recreated: bool) -> None:
     later.open(file)
@@ -133,6 +135,7 @@ def test_this_version_drops_a_queue_of_a_later_revision(file: str, later: Later,
     later.verify(file)
 
 
+@pytest.mark.slow
 def test_optional_objects_are_upgraded_and_repaired(file: str, later: Later) -> None:
     def text_of(name: str) -> str:
         return str(sql(file, f"SELECT sql FROM sqlite_master WHERE name='rqfast_orders_{name}'")[0][0])

@@ -168,6 +168,7 @@ def test_sound_tables_pass_the_checks_and_stay_as_they_are(file: str, command: s
     assert dump(file) == before
 
 
+@pytest.mark.slow
 def test_damage_is_repaired_without_an_upgrade(file: str) -> None:
     before = dump(file)
     sql(file, "DROP INDEX rqfast_g_pri")

@@ -46,6 +46,7 @@ def triggers(q: MixedQueue) -> int:
     return int(q.sql(query)[0][0])
 
 
+@pytest.mark.slow
 def test_ten_processes_upgrade_at_once_while_old_ones_go_on(any_q: MixedQueue) -> None:
     make_old(any_q)
     for n in range(50):

@@ -12,6 +12,7 @@ from tests.hub import HubProcess
 parser = pytest.importorskip("prometheus_client.parser")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="a hub needs Unix sockets")
 def test_the_metrics_count_clients_and_requests(tmp_path):
     url, port = str(tmp_path / "q.db"), free_port()

@@ -15,7 +15,7 @@ import rqfast
 from tests.producers.history import ROWS_PER_EPISODE, episodes
 from tests.selection import size
 
-pytestmark = pytest.mark.skipif(os.name != "posix", reason="sends signals")
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.name != "posix", reason="sends signals")]
 
 
 def run_producers(site, mode, seed, folder, package=None):

@@ -23,6 +23,7 @@ def outlast():
     time.sleep(4 * TIMEOUT)
 
 
+@pytest.mark.slow
 def test_messages_that_nobody_waits_for_outlast_an_outage(site, connect, caplog):
     queue = connect()
     with site.outage():
@@ -36,6 +37,7 @@ def test_messages_that_nobody_waits_for_outlast_an_outage(site, connect, caplog)
     assert (site.events("g0"), site.events("g1")) == (list(range(0, 21, 2)), list(range(1, 20, 2)))
 
 
+@pytest.mark.slow
 def test_acks_that_nobody_waits_for_outlast_an_outage(site, connect):
     queue = connect(ack_soon=True)
     queue.publish("g", 1)
@@ -64,6 +66,7 @@ WAITS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wait", WAITS)
 def test_a_wait_ends_with_an_error(site, connect, wait):
     queue = connect(max_batch=3)
@@ -79,6 +82,7 @@ def test_a_wait_ends_with_an_error(site, connect, wait):
     check_results(site, futures)
 
 
+@pytest.mark.slow
 def test_waiting_for_many_futures_ends(site, connect, mode):
     queue = connect()
     with site.outage():
@@ -90,6 +94,7 @@ def test_waiting_for_many_futures_ends(site, connect, mode):
     check_results(site, futures)
 
 
+@pytest.mark.slow
 def test_a_wait_that_has_ended_gives_nothing_up(site, connect, mode):
     queue = connect()
     with site.outage():
@@ -103,6 +108,7 @@ def test_a_wait_that_has_ended_gives_nothing_up(site, connect, mode):
     assert queue.wait_for(future) == 1
 
 
+@pytest.mark.slow
 def test_a_full_buffer_refuses_only_the_new_message(site, connect):
     queue = connect(max_in_flight=5)
     with site.outage():
@@ -115,6 +121,7 @@ def test_a_full_buffer_refuses_only_the_new_message(site, connect):
     assert site.events("g") == list(range(6))
 
 
+@pytest.mark.slow
 def test_the_buffer_is_limited_in_bytes(site, connect):
     queue, taken = connect(), []
     with site.outage():
@@ -126,6 +133,7 @@ def test_the_buffer_is_limited_in_bytes(site, connect):
             queue.flush()
 
 
+@pytest.mark.slow
 def test_a_plain_call_behind_waiting_messages_times_out(site, connect):
     queue, other = connect(callers=2, max_batch=2)
     with site.outage():
@@ -161,6 +169,7 @@ def test_each_caller_gets_the_error_of_its_own_acks(site, connect):
             caller.flush()
 
 
+@pytest.mark.slow
 def test_a_flush_in_one_place_gives_up_the_messages_of_all(site, connect):
     producer, main = connect(callers=2)
     with site.outage():
@@ -171,6 +180,7 @@ def test_a_flush_in_one_place_gives_up_the_messages_of_all(site, connect):
     check_results(site, futures)
 
 
+@pytest.mark.slow
 def test_a_producer_gives_up_only_its_own_messages(site, connect):
     patient, hasty = connect(callers=2)
     with site.outage():
@@ -214,6 +224,7 @@ def test_the_next_call_for_a_group_reports_its_failure(site, connect, call):
         queue.flush()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", PUBLISHES)
 def test_a_producer_does_not_pass_a_message_that_another_flush_gave_up(site, connect, call):
     producer, other = connect(callers=2)
@@ -289,6 +300,7 @@ def test_messages_that_wait_behind_a_refused_one_fail(site, connect):
     assert (site.events("g"), site.events("h")) == ([0], [1])
 
 
+@pytest.mark.slow
 def test_continuing_at_the_index_keeps_the_order(site, connect):
     queue = connect(max_batch=20, max_in_flight=100)
     messages = [Message(f"g{n % 3}", n, dedup_id=str(n)) for n in range(600)]
@@ -348,6 +360,7 @@ def test_messages_are_sent_once_if_another_call_of_their_request_times_out(site,
     assert site.events("g")[:2] == ["blocker", "shared"] and site.events("g")[2:] in ([], ["plain"])
 
 
+@pytest.mark.slow
 def test_a_blocked_loop_uses_up_no_timeout(site):
     async def script():
         async with rqfast.connect_async(site.url, **site.options(timeout=1)) as queue:

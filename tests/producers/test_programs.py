@@ -20,6 +20,8 @@ from tests.cluster import wait_until
 from tests.contract.views import run_async
 from tests.script import run_python
 
+pytestmark = pytest.mark.slow
+
 posix = pytest.mark.skipif(os.name != "posix", reason="needs fork or signals")
 
 START = """

@@ -50,6 +50,7 @@ def test_an_error_of_progress_stops_it(site, connect):
     assert isinstance(caught.value.__cause__, ZeroDivisionError) and caught.value.index == site.count() < 50
 
 
+@pytest.mark.slow
 def test_it_continues_after_an_outage_and_a_bad_row(site, connect):
     def failing():
         yield from rows(100)

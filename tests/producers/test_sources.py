@@ -52,6 +52,7 @@ def test_rows_are_sent_while_an_async_source_waits(site, resume):
     assert len(asyncio.run(script())) == 60
 
 
+@pytest.mark.slow
 def test_a_slow_source_uses_up_no_timeout(site, connect):
     def rows():
         for n in range(3):
@@ -64,6 +65,7 @@ def test_a_slow_source_uses_up_no_timeout(site, connect):
     assert seen[-1] > 0
 
 
+@pytest.mark.slow
 def test_a_quiet_source_outlasts_an_outage(site):
     def rows():
         with site.outage():
@@ -95,6 +97,7 @@ def test_an_interrupt_keeps_its_type_and_says_what_is_stored(site, kind):
     assert stored <= site.count() <= stored + unknown == 250
 
 
+@pytest.mark.slow
 def test_an_interrupt_in_an_outage_ends_the_call(site):
     def rows():
         yield "g", 0
@@ -173,6 +176,7 @@ def test_a_blocking_queue_refuses_an_async_source():
         queue.publish_many(rows())
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(signal, "pthread_kill"), reason="sends a signal")
 def test_ctrl_c_ends_a_call_that_waits_for_a_lock(tmp_path):
     """SQLite's own wait cannot be interrupted, and here it would outlast the test."""

@@ -100,6 +100,7 @@ def test_a_state_has_two_words(queue: Any, url: str, new: str, old: str) -> None
     assert call("groups", "--state", "other", "--url", url).status == 2
 
 
+@pytest.mark.slow
 def test_a_lone_node_next_to_a_dead_address_needs_the_queue() -> None:
     with DevServer() as server, socket.socket() as dead:
         dead.bind(("127.0.0.1", 0))
@@ -205,6 +206,7 @@ def test_the_switch_chooses_the_names_of_measurements(url: str) -> None:
     assert (first["id"], first["what"]) == ("publish_1", "publish, one after the other" if OLD else "publish, 1 caller")
 
 
+@pytest.mark.slow
 def test_with_the_old_forms_turned_on(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "pytest", __file__, "-k", "switch", "--basetemp", str(tmp_path / "inner")]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}

@@ -7,6 +7,7 @@ import pytest
 from tests.released.surface import NOT_INSTALLED, breaks, current, listed
 
 
+@pytest.mark.slow
 def test_everything_that_was_released_is_there(tmp_path: Path) -> None:
     promised = {subject: words for subject, words in listed().items() if not subject.startswith(NOT_INSTALLED)}
     assert {"rqfast", "command", "json", "metric", "route"} <= {subject.split()[0] for subject in promised}

@@ -21,6 +21,8 @@ from rqfast.worker.inbox_source import InboxSource
 
 from .meter import Meter, Statistics, Work, growth, statistics_of
 
+pytestmark = pytest.mark.slow
+
 SMALL, LARGE = 300, 3000
 NOW = Clock().now
 LATER = NOW + 1e6

@@ -163,6 +163,7 @@ class Shop:
         return sizes | {"objects": len(gc.get_objects()), "blocks": sys.getallocatedblocks()}
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.normal_run("embedded")
 @pytest.mark.parametrize("engine", ["embedded", pytest.param("one node", marks=pytest.mark.cluster("one node"))])

@@ -24,6 +24,8 @@ from .calls import CALLS, Counted, from_another_queue
 from .meter import Meter, Statistics, Work, growth, statistics_of
 from .shapes import NEVER, SHAPES, SOON, Queue, mixed
 
+pytestmark = pytest.mark.slow
+
 # Some statements handle a few hundred groups at a time. The small queue has enough for all counted calls.
 SMALL, LARGE = 2500, 6000
 STATEMENTS = Statements(None)

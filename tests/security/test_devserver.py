@@ -67,6 +67,7 @@ def serves(server: DevServer) -> None:
     assert DevDatabase(server).query("SELECT 1") == [(1,)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sent", [b"", b"G", b"POST /db/execute HTTP/1.1\r\n" + HOST, b"GET / HTTP/1.1\r\nX: " + b"y" * 4000], ids=len
 )
@@ -78,6 +79,7 @@ def test_a_head_that_does_not_come_ends_the_connection(strict: DevServer, sent: 
     serves(strict)
 
 
+@pytest.mark.slow
 def test_a_head_that_comes_drop_by_drop_too(strict: DevServer) -> None:
     with closing(reach(strict)) as connection:
         connection.settimeout(0.05)
@@ -93,6 +95,7 @@ def test_a_head_that_comes_drop_by_drop_too(strict: DevServer) -> None:
     serves(strict)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("framing", [b"Content-Length: 100\r\n\r\n", b"Transfer-Encoding: chunked\r\n\r\n5\r\n[\r\n"])
 def test_a_body_that_does_not_come_is_408(strict: DevServer, framing: bytes) -> None:
     with closing(reach(strict)) as connection:
@@ -102,6 +105,7 @@ def test_a_body_that_does_not_come_is_408(strict: DevServer, framing: bytes) -> 
     assert got.startswith(b"HTTP/1.1 408") and b"must arrive within" in got
 
 
+@pytest.mark.slow
 def test_an_idle_connection_is_ended_and_one_in_use_is_not(strict: DevServer) -> None:
     with closing(reach(strict)) as connection:
         for _ in range(3):
@@ -112,12 +116,14 @@ def test_an_idle_connection_is_ended_and_one_in_use_is_not(strict: DevServer) ->
         assert ended(connection) == b""
 
 
+@pytest.mark.slow
 def test_a_statement_may_take_longer_than_a_head(strict: DevServer) -> None:
     slow = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c) SELECT count(*) FROM c"
     reply = DevDatabase(strict).ask("POST", "/db/query?db_timeout=1500ms", [slow])
     assert json.loads(reply.body)["results"] == [{"error": "query timeout"}]
 
 
+@pytest.mark.slow
 def test_a_client_that_does_not_read_its_reply_is_ended(strict: DevServer) -> None:
     with closing(reach(strict)) as connection:
         body = json.dumps(["SELECT hex(zeroblob(8000000))"]).encode()
@@ -290,6 +296,7 @@ def resident() -> int:
         return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="its memory is read from /proc")
 def test_many_large_bodies_at_once_are_not_all_held(server: DevServer) -> None:
     """Of 40 bodies of 40 MiB that never end, only a few are read."""

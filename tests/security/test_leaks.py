@@ -272,6 +272,7 @@ def public_objects(url: str) -> Iterator[object]:
     yield Job(Plan(AWAY, "q", Path("x")), "w")
 
 
+@pytest.mark.slow
 def test_no_object_prints_a_secret(dev_server: DevServer) -> None:
     for one in public_objects(dev_server.url):
         check(f"{one!r}\n{one!s}")
@@ -330,6 +331,7 @@ FAULTS: tuple[Callable[[Proxy], object], ...] = (
 )
 
 
+@pytest.mark.slow
 def test_a_busy_queue_with_faults_logs_no_secret(everything: Everything, dev_server: DevServer) -> None:
     with ExitStack() as stack:
         proxy = stack.enter_context(Proxy(dev_server.host, dev_server.port))
@@ -359,6 +361,7 @@ def test_a_busy_queue_with_faults_logs_no_secret(everything: Everything, dev_ser
     check(lines, *tokens)
 
 
+@pytest.mark.slow
 def test_a_worker_whose_outcomes_are_not_told_logs_no_secret(everything: Everything, dev_server: DevServer) -> None:
     with Proxy(dev_server.host, dev_server.port) as proxy:
         worker = rqfast.Worker(proxy.url.replace("//", f"//{USER}"), queue="untold", timeout=0.4, discover=False)

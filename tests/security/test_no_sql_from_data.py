@@ -73,6 +73,7 @@ def composed(source: str) -> set[str]:
     return {one for node in ast.walk(ast.parse(source)) for one in put_in(node)}
 
 
+@pytest.mark.slow
 def test_sql_is_composed_in_few_places_and_of_nothing_else() -> None:
     found = {
         path.relative_to(SOURCE).as_posix(): parts
@@ -110,6 +111,7 @@ def sections(queue: str | None) -> dict[str, str]:
     return made | {f"creating {number}": str(text) for number, (text, *_) in enumerate(creating)}
 
 
+@pytest.mark.slow
 def test_of_a_queue_only_its_quoted_names_stand_in_its_statements() -> None:
     one, other = "one", "zwei_2"
     texts, others = sections(one), sections(other)

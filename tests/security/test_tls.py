@@ -264,6 +264,7 @@ def test_nor_does_a_redirect_lead_there(authority: Authority, over_tls: ssl.SSLC
         assert plain.asked == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stalls", [False, True])
 def test_one_bad_certificate_among_good_nodes_does_not_stop_a_client(
     authority: Authority, other_authority: Authority, over_tls: ssl.SSLContext, stalls: bool

@@ -10,6 +10,8 @@ from rqfast.soak.journal import DONE, RunFolder
 from tests.contract.processes import HAS_FORK
 from tests.soak.test_soak import soak
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.skipif(not HAS_FORK, reason="no fork on this system")
 def test_children_publish(tmp_path: Path) -> None:

@@ -9,6 +9,8 @@ import pytest
 from tests.selection import size
 from tests.soak.program import Settings, run
 
+pytestmark = pytest.mark.slow
+
 LOAD = (
     "--groups", "60", "--publishers", "2", "--workers", "2", "--subscribers", "1", "--batch", "60", "--backlog", "600",
     "--visibility", "2", "--timeout", "6", "--drain", "60", "--kill-every", "3",

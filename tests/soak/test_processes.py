@@ -37,6 +37,7 @@ def publisher(folder: RunFolder) -> Iterator[ProcessGroup]:
         yield processes
 
 
+@pytest.mark.slow
 def test_a_publisher_may_end_only_after_the_signal_to_drain(publisher: ProcessGroup, folder: RunFolder) -> None:
     folder.send_signal("drain")
     publisher.wait_publishers(SECONDS)
@@ -126,6 +127,7 @@ class Remover:
         """Ignore kills."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [None, SoakError("the real one")])
 def test_a_queue_that_cannot_be_dropped_does_not_hide_the_result(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, error: Exception | None

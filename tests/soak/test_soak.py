@@ -60,6 +60,7 @@ def check_passed(done: subprocess.CompletedProcess[str], folder: Path) -> str:
     return (folder / "report" / "soak.html").read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
 def test_a_short_one_passes_on_a_file(tmp_path: Path) -> None:
     faults = tmp_path / "faults.jsonl"
     lines: list[dict[str, Any]] = [
@@ -82,17 +83,20 @@ def test_a_short_one_passes_on_a_file(tmp_path: Path) -> None:
     assert "kill leader &lt;2&gt;" in page
 
 
+@pytest.mark.slow
 @pytest.mark.nightly("the development server only stands in for rqlited")
 def test_a_short_one_passes_on_the_dev_server(tmp_path: Path, dev_server: DevServer) -> None:
     check_passed(soak(tmp_path, dev_server.url, "--report", "report"), tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.cluster
 def test_a_short_one_passes_on_one_node(tmp_path: Path, one_node: Cluster) -> None:
     check_passed(soak(tmp_path, one_node.url, "--report", "report", "--subscribers", "2"), tmp_path)
     assert one_node.query("SELECT name FROM sqlite_master WHERE name LIKE '%soak%'") == []
 
 
+@pytest.mark.slow
 def test_four_subscribers_cover_runs_batches_and_compressed_events(tmp_path: Path) -> None:
     # Bulk producers and few groups make the groups deep. With this seed, both subscribers of runs serve all of them.
     load = ("--subscribers", "4", "--workers", "1", "--kill-every", "600", "--minutes", "0.15", "--seed", "9")
@@ -103,12 +107,14 @@ def test_four_subscribers_cover_runs_batches_and_compressed_events(tmp_path: Pat
     assert (coverage["compressed"] > 0) == has_zstd()
 
 
+@pytest.mark.slow
 def test_a_lease_of_a_killed_worker_is_taken_over_however_short_the_run(tmp_path: Path) -> None:
     no_random_kill = ("--minutes", "0.01", "--kill-every", "600", "--need-messages", "1")
     check_passed(soak(tmp_path, "q.db", "--report", "report", *no_random_kill), tmp_path)
     assert json.loads((tmp_path / "report" / "soak.json").read_bytes())["coverage"]["orphans"] > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("broken", "rules"),
     [
@@ -173,6 +179,7 @@ def test_each_faulty_client_is_tested() -> None:
     assert {broken for broken, _ in mark.args[1]} == set(FAULTY_CLIENTS)
 
 
+@pytest.mark.slow
 def test_it_reports_what_it_did_not_cover(tmp_path: Path) -> None:
     done = soak(
         tmp_path, "q.db", "--minutes", "0.02", "--need-lost-replies", "5", "--need-faults", "1", "--report", "report"
@@ -183,6 +190,7 @@ def test_it_reports_what_it_did_not_cover(tmp_path: Path) -> None:
     assert "The run did not cover enough" in (tmp_path / "report" / "soak.html").read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
 def test_it_waits_for_a_server_that_is_slow_at_first(tmp_path: Path, dev_server: DevServer) -> None:
     with Proxy(dev_server.host, dev_server.port) as proxy:
         slow = proxy.delay(2.0, reply=True)
@@ -190,6 +198,7 @@ def test_it_waits_for_a_server_that_is_slow_at_first(tmp_path: Path, dev_server:
         slow.wait()
 
 
+@pytest.mark.slow
 def test_an_existing_queue_is_left_alone(tmp_path: Path) -> None:
     with rqfast.connect(tmp_path / "q.db", queue="mine") as transport:
         transport.publish("g", 1)
@@ -198,6 +207,7 @@ def test_an_existing_queue_is_left_alone(tmp_path: Path) -> None:
     assert "queue 'mine' already exists" in done.err
 
 
+@pytest.mark.slow
 def test_the_queue_can_be_kept(tmp_path: Path) -> None:
     done = soak(tmp_path, "q.db", "--minutes", "0.02", "--queue", "mine", "--keep", "--need-taken-over", "0")
     assert done.returncode == 0, done.stdout

@@ -96,6 +96,7 @@ def test_it_is_off_only_where_it_would_change_a_promise(embedded_place, options,
     assert largest == most if most else largest > 30
 
 
+@pytest.mark.slow
 def test_large_events_are_not_held_ahead(embedded_place):
     assert largest_claim(embedded_place, messages=90, size=1_000_000) <= 16
 
@@ -106,6 +107,7 @@ def sizes_that_jump(small, large):
     yield from ((f"g/b{n:05}", [small + n, "x" * 200_000]) for n in range(large))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"prefix": "g/"}, {"batch": 5}], ids=str)
 def test_a_claim_leaves_events_that_are_suddenly_large(place, options):
     worker, sizes, seen = place.worker(), Counter(), []
@@ -130,6 +132,7 @@ def test_a_claim_leaves_events_that_are_suddenly_large(place, options):
     assert max(sizes.values()) < 21_000_000
 
 
+@pytest.mark.slow
 def test_a_claim_leaves_rows_that_are_suddenly_large(place):
     worker, seen, table = place.worker(), [], f"jobs_{place.queue}"
     place.execute(f"CREATE TABLE {table}(id INTEGER PRIMARY KEY, target TEXT, until REAL, payload TEXT)")
@@ -159,6 +162,7 @@ def test_a_claim_leaves_rows_that_are_suddenly_large(place):
     assert max(size for [size] in sizes) < 21_000_000
 
 
+@pytest.mark.slow
 def test_large_events_that_a_claim_leaves_use_up_no_rate(embedded_place):
     """The rate allows one claim for each large event, so no claim may be wasted."""
     worker = embedded_place.worker()
@@ -178,6 +182,7 @@ def test_large_events_that_a_claim_leaves_use_up_no_rate(embedded_place):
     assert embedded_place.held() == []
 
 
+@pytest.mark.slow
 def test_it_is_off_in_a_test():
     worker, claims = Worker(), Claims()
 

@@ -66,6 +66,7 @@ def test_it_waits_for_nothing_that_is_not_ready(place):
     assert sorted(seen) == ["rate", "retried"]
 
 
+@pytest.mark.slow
 def test_it_waits_for_the_suspects_that_it_has_put_off(embedded_place, monkeypatch):
     monkeypatch.setattr(suspects, "MIN_HOLD", 0.2)
     monkeypatch.setattr(suspects, "MAX_HOLD", 0.3)

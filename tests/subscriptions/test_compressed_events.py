@@ -98,6 +98,7 @@ worker.run(burst=True)
 """
 
 
+@pytest.mark.slow
 def test_a_worker_without_zstd_leaves_the_message_to_others(embedded_place):
     place = embedded_place
     publish(place, "g")

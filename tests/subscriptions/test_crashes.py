@@ -15,6 +15,8 @@ from tests.contract.processes import HAS_SIGKILL
 from tests.subscriptions.children import LONG, Child, lines
 from tests.subscriptions.place import SECONDS, Place, run, serving, until
 
+pytestmark = pytest.mark.slow
+
 VISIBILITY = 0.5
 
 

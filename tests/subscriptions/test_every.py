@@ -150,6 +150,7 @@ def test_another_service_returns_the_runs_of_a_job(tmp_path, caplog) -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_both_services_log_that_their_jobs_have_one_name(tmp_path, caplog) -> None:
     async def scenario():
         shop, _ = service(tmp_path, Clock(), "shop", timedelta(hours=1))

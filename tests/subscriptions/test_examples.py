@@ -17,6 +17,8 @@ from tests.script import run_python
 from tests.selection import size
 from tests.subscriptions.killing import EXIT, run_example
 
+pytestmark = pytest.mark.slow
+
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SECONDS = 100.0
 

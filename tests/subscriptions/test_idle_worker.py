@@ -22,6 +22,7 @@ def proxy():
         yield proxy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["prefix", "group"])
 def test_all_subscriptions_share_their_polls(proxy, kind):
     worker, seen = Worker(proxy.url, discover=False, max_poll=0.05), []

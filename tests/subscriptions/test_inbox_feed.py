@@ -464,6 +464,7 @@ class IsoJob:
     made: Annotated[str, Column(generated=True)] = ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["fifo_group", "exclusive_group", "group"])
 def test_a_row_that_cannot_be_claimed_holds_up_only_itself(
     table: Table, kind: str, caplog: pytest.LogCaptureFixture
@@ -753,6 +754,7 @@ async def test_a_busy_feed_makes_one_commit_of_many_calls(table: Table) -> None:
         assert table.database.entries() - before == 1
 
 
+@pytest.mark.slow
 @on_loop
 async def test_a_search_continues_behind_thousands_of_blocked_groups(table: Table) -> None:
     table.make(DDL, None, CLAIM, LOCK)

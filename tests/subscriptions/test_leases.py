@@ -34,6 +34,7 @@ def rest(kind: str, seconds: float) -> None:
         time.sleep(seconds)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["plain", "busy", "async"])
 def test_a_handler_of_three_leases_keeps_its_message(place: Place, kind: str) -> None:
     async def scenario() -> None:
@@ -299,6 +300,7 @@ def test_serve_raises_an_error_if_other_code_cancels_the_whole_run(place: Place)
     run(scenario())
 
 
+@pytest.mark.slow
 def test_an_ack_under_way_does_not_count_as_a_lost_lease(place: Place) -> None:
     async def scenario() -> None:
         visibility = visibility_of(place)
@@ -406,6 +408,7 @@ def test_extend_of_a_lost_lease(place: Place, plain: bool) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_leases_are_counted_on_the_clock_of_the_queue(place: Place) -> None:
     async def scenario() -> None:
         clock = Clock()

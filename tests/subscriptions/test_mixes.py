@@ -146,6 +146,7 @@ def check(seeds, rules):
             rule(mix)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_rules_hold(seed):
     check([seed], RULES)
@@ -190,6 +191,7 @@ def check_crashes(seeds, rules, folder, mutant=None):
             rule(mix)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", CRASH_SEEDS)
 def test_the_rules_hold_through_crashes_and_outages(seed, tmp_path):
     check_crashes([seed], mix_crash_rules.CRASH_RULES, tmp_path)
@@ -225,6 +227,7 @@ def test_an_extra_attempt_follows_a_plain_handler_in_the_same_slot(embedded_plac
     assert seen == [("healthy", 1), ("suspect", 3)]
 
 
+@pytest.mark.slow
 def test_runs_that_are_due_during_a_suspect_are_not_claimed_in_a_loop(embedded_place):
     """The mixes only meet this by chance. The subscription of all groups gets the runs while it holds all claims."""
     fences = {}
@@ -283,6 +286,7 @@ CRASH_MUTANTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", CRASH_MUTANTS)
 def test_the_rules_for_crashes_notice_a_fault(mutant, tmp_path):
     name, replacement, rule = CRASH_MUTANTS[mutant]

@@ -137,6 +137,7 @@ def test_a_pause_does_not_affect_running_handlers(place: Place) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_a_pause_reaches_another_process(place: Place, tmp_path: Path) -> None:
     child = Child(place, tmp_path, "done", subscription={"prefix": "work/"})
 

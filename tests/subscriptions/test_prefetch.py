@@ -69,6 +69,7 @@ def test_order_and_concurrency_hold(place, options):
     assert max(peaks) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", ["stop", "pause", "paused queue", "time"])
 def test_what_was_not_started_goes_back_without_an_attempt(place, reason):
     async def scenario():
@@ -90,6 +91,7 @@ def test_what_was_not_started_goes_back_without_an_attempt(place, reason):
     run(scenario())
 
 
+@pytest.mark.slow
 def test_messages_under_a_rate_do_not_pile_up(place):
     async def scenario():
         busy = Busy(place, prefetch=2)
@@ -191,6 +193,7 @@ def test_a_message_that_a_stopped_handler_has_seen_does_not_expire(place):
     run(scenario())
 
 
+@pytest.mark.slow
 def test_a_slow_handler_serves_all_groups(place):
     """While it works, all other messages go back, and free slots claim them again."""
     clock, served = Clock(), []

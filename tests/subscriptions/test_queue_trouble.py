@@ -45,6 +45,7 @@ class Outage:
         return counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timeout", [None, 0.6])
 @pytest.mark.parametrize("call", ["step", "second step", "sleep", "extend", "publish", "publish in a group"])
 def test_an_outage_is_no_failure_of_the_handler(tmp_path, call, timeout):
@@ -80,6 +81,7 @@ def test_the_outage_of_another_database_is_a_failure(embedded_place):
     assert worker.run(burst=True).dead == 1
 
 
+@pytest.mark.slow
 def test_held_messages_use_no_attempt_in_an_outage(tmp_path):
     outage, attempts = Outage(tmp_path), []
 
@@ -95,6 +97,7 @@ def test_held_messages_use_no_attempt_in_an_outage(tmp_path):
     assert attempts == [1] * 1500 and counts.lost == 0
 
 
+@pytest.mark.slow
 def test_a_worker_does_not_claim_its_own_message_after_an_outage(tmp_path):
     outage, may_end = Outage(tmp_path, visibility=1), asyncio.Event()
     worker = outage.worker
@@ -123,6 +126,7 @@ def url(request, tmp_path):
         yield cluster.url
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("client", ["worker", "claims"])
 def test_a_restore_removes_what_a_line_has_created(url, tmp_path, client):
     backup, handled = str(tmp_path / "backup.db"), []

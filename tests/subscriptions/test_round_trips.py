@@ -146,6 +146,7 @@ def plain(value):
     return type(value), str(value) if isinstance(value, Decimal) else value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(size(20, 200)))
 def test_generated_types(seed):
     dice = random.Random(seed)

@@ -219,6 +219,7 @@ def test_an_expired_message_of_a_batch_reaches_no_handler():
     run(scenario())
 
 
+@pytest.mark.slow
 def test_a_message_that_expires_after_its_claim_reaches_no_handler(place):
     async def scenario():
         class Slow(Hooks):
@@ -281,6 +282,7 @@ def test_a_stop_ends_the_search_for_a_failing_message(place):
     run(scenario())
 
 
+@pytest.mark.slow
 def test_the_runs_of_a_claim_are_limited_in_bytes(embedded_place):
     async def scenario():
         worker, sizes = embedded_place.worker(), []

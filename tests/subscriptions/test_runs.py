@@ -170,6 +170,7 @@ def test_a_message_that_was_delivered_before_is_handled_alone(place: Place) -> N
     run(scenario())
 
 
+@pytest.mark.slow
 def test_a_lost_lease_ends_the_run(place: Place) -> None:
     async def scenario() -> None:
         seen: list[tuple[int, int]] = []
@@ -212,6 +213,7 @@ def test_what_commits_with_a_message_is_there_for_the_next_one(place: Place) -> 
     run(scenario())
 
 
+@pytest.mark.slow
 def test_acks_are_repeated_after_an_outage(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(server: DevServer) -> None:
         worker = Worker(server.url, max_poll=0.1, timeout=1)

@@ -80,6 +80,7 @@ def has_acked(worker: Worker, count: int) -> bool:
     return worker.counts.acked >= count
 
 
+@pytest.mark.slow
 def test_the_first_extension_of_a_row_is_counted_by_the_clock_of_the_queue(place: Place) -> None:
     jobs = Jobs(place)
     jobs.add("a")
@@ -118,6 +119,7 @@ def test_a_row_published_through_a_transport_not_yet_open_is_due_when_it_should_
     run(scenario())
 
 
+@pytest.mark.slow
 def test_a_message_whose_lease_expired_in_a_stall_is_not_handled(place: Place) -> None:
     # Long enough for the second worker to extend its lease on a loaded machine.
     visibility = 1.5
@@ -156,6 +158,7 @@ def test_a_message_whose_lease_expired_in_a_stall_is_not_handled(place: Place) -
     run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("token", [True, False])
 def test_concurrent_extensions_keep_the_lease(place: Place, token: bool) -> None:
     jobs = Jobs(place)
@@ -222,6 +225,7 @@ def test_on_error_can_await_a_cancelled_future(place: Place) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_a_lost_lease_of_an_undecodable_message_does_not_affect_the_batch(place: Place) -> None:
     async def scenario() -> None:
         worker = place.worker(visibility=0.4)
@@ -246,6 +250,7 @@ def test_a_lost_lease_of_an_undecodable_message_does_not_affect_the_batch(place:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_a_subscription_that_fails_lets_the_handlers_of_others_end(place: Place) -> None:
     jobs = Jobs(place)
     ended: list[str] = []
@@ -308,6 +313,7 @@ def test_a_worker_refuses_options_of_other_programs(embedded_place: Place, optio
     run(scenario())
 
 
+@pytest.mark.slow
 def test_the_log_reports_an_outage_and_its_end(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     def told(text: str) -> bool:
         return any(text in one.getMessage() for one in caplog.records)

@@ -45,6 +45,7 @@ def next_attempts(place: Place) -> dict[str, int]:
     return found
 
 
+@pytest.mark.slow
 @posix
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "SIGINT"])
 @pytest.mark.parametrize("handler", ["ends_in_time", "is_cancelled", "ignores_cancellation", "plain_sleeps"])
@@ -90,6 +91,7 @@ def test_a_second_signal_stops_at_once(place: Place, tmp_path: Path, handler: st
     assert next_attempts(place) == {"a": 1}
 
 
+@pytest.mark.slow
 @posix
 def test_leases_are_extended_while_handlers_end(place: Place, tmp_path: Path) -> None:
     publish(place, ("a", 1))

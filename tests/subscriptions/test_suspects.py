@@ -108,6 +108,7 @@ def test_with_one_attempt_nothing_is_repeated(embedded_place):
     assert run(scenario()).dead == len(GROUPS) and handler.seen == []
 
 
+@pytest.mark.slow
 def test_hundreds_of_held_messages_survive_three_that_crash(place, tmp_path):
     poisons = {1500, 1520, 2400}
 
@@ -201,6 +202,7 @@ def test_slow_suspects_hold_other_subscriptions_only_at_first(embedded_place, mo
     assert sorted(orders) == list(range(8))
 
 
+@pytest.mark.slow
 def test_a_suspect_that_is_put_off_uses_neither_an_attempt_nor_a_rate(place, monkeypatch):
     monkeypatch.setattr(suspects, "MIN_HOLD", 0.05)
     monkeypatch.setattr(suspects, "MAX_HOLD", 0.1)

@@ -413,6 +413,7 @@ def test_a_row_whose_ack_is_refused_fails_alone_and_moves_out_at_the_cap(tables:
     run(scenario())
 
 
+@pytest.mark.slow
 def test_a_row_whose_dead_letter_is_refused_stays_until_it_is_taken(
     tables: Tables, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -441,6 +442,7 @@ def test_a_row_whose_dead_letter_is_refused_stays_until_it_is_taken(
     assert any("UNIQUE constraint failed" in line for line in caplog.messages)
 
 
+@pytest.mark.slow
 def test_a_worker_continues_after_a_constraint_refused_a_claim(
     tables: Tables, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -522,6 +524,7 @@ def test_a_missing_index_is_told_with_the_statement_that_makes_it(
         tables.place.execute("CREATE INDEX" + text.partition("CREATE INDEX")[2])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ddl", [FULL, BARE], ids=["token", "no token"])
 def test_a_handler_that_blocks_the_loop_for_three_leases_keeps_its_row(tables: Tables, ddl: str) -> None:
     import time

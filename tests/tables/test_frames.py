@@ -330,6 +330,7 @@ with rqfast.connect(":memory:") as queue:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("library", ["pandas", "polars"])
 def test_no_other_library_is_needed_or_loaded(library):
     ran = subprocess.run([sys.executable, "-c", ALONE.format(library=library)], capture_output=True, text=True)

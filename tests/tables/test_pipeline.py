@@ -6,6 +6,8 @@ import sys
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 import rqfast
 from tests.cluster import wait_until
 
@@ -13,6 +15,7 @@ PROGRAM = [sys.executable, str(Path(__file__).parents[2] / "examples" / "pipelin
 ROWS = 100_000
 
 
+@pytest.mark.slow
 def test_the_pipeline_survives_kills(tmp_path):
     file, url = str(tmp_path / "orders.parquet"), str(tmp_path / "shop.db")
 

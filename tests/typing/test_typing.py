@@ -15,6 +15,8 @@ import pytest
 
 import rqfast
 
+pytestmark = pytest.mark.slow
+
 HERE = Path(__file__).parent
 ACCEPT, REJECT = "accept.py", "reject.py"
 SECONDS = 300

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -137,6 +138,7 @@ class Run:
             assert order == sorted(order), group
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(steps, st.sampled_from([1, 3]), st.sampled_from([3, 100]), st.sampled_from([1, 3, 256]), st.booleans())
 def test_each_groups_calls_keep_their_order(

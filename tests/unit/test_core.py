@@ -358,6 +358,7 @@ def test_random_bytes_are_garbled_and_nothing_else(body: bytes) -> None:
         assert not take_in(body, full_batch())
 
 
+@pytest.mark.slow
 @LIMITED
 @given(st.data())
 def test_a_damaged_reply_is_garbled_or_an_answer(data: st.DataObject) -> None:
@@ -395,6 +396,7 @@ values = st.recursive(
 rows = st.lists(st.lists(values, max_size=12), max_size=4)
 
 
+@pytest.mark.slow
 @settings(LIMITED, max_examples=size(80, 300))
 @given(st.data())
 def test_rows_of_any_shape_are_garbled_or_an_answer(data: st.DataObject) -> None:
@@ -838,12 +840,14 @@ def run_steps(bench: Bench, made: list[tuple[str, str, int]]) -> None:
     bench.settle_down()
 
 
+@pytest.mark.slow
 @LIMITED
 @given(steps, st.integers(1, 3), st.integers(1, 6))
 def test_calls_of_a_group_take_effect_in_their_order(made: list[Any], lanes: int, max_rows: int) -> None:
     run_steps(Bench(lanes, max_rows, 1 << 20), made)
 
 
+@pytest.mark.slow
 @settings(LIMITED, max_examples=1000)
 @given(steps, st.integers(1, 3), st.integers(1, 6))
 def test_so_they_do_when_batches_are_small(made: list[Any], lanes: int, max_rows: int) -> None:

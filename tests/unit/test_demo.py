@@ -118,6 +118,7 @@ def run_demo(tmp_path: Path, folder: Path, count: int, groups: int, workers: int
     return run(plan, listener), listener
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "groups", "workers"), [(600, 40, 2), (1, 1, 2)])
 def test_a_run_kills_a_worker_that_holds_messages_and_passes(
     tmp_path: Path, folder: Path, count: int, groups: int, workers: int
@@ -134,6 +135,7 @@ def test_a_run_kills_a_worker_that_holds_messages_and_passes(
     assert len(payloads) == result.coverage.leases and all(payloads)
 
 
+@pytest.mark.slow
 def test_a_queue_that_exists_is_left_alone(tmp_path: Path, folder: Path) -> None:
     with rqfast.connect(tmp_path / "q.db", queue="demo") as transport:
         transport.publish("orders", 1)
@@ -142,6 +144,7 @@ def test_a_queue_that_exists_is_left_alone(tmp_path: Path, folder: Path) -> None
         assert transport.claim_many(limit=10)[0].attempts == 1
 
 
+@pytest.mark.slow
 def test_a_worker_that_cannot_start_ends_the_run_with_its_reason(tmp_path: Path, folder: Path) -> None:
     (folder / "w2-1.jsonl").touch()  # A process does not overwrite another one's journal.
     with pytest.raises(SoakError, match="a process ended too early: w2-1 ended with exit code 1"):

@@ -138,6 +138,7 @@ def test_parameters_go_where_the_driver_puts_them(db: DevDatabase) -> None:
     ]
 
 
+@pytest.mark.slow
 def test_no_more_parameters_than_the_server_takes(db: DevDatabase) -> None:
     most = 32_766
     for count, found in ((most, {"values": [[most]]}), (most + 1, {"error": "too many SQL variables"})):

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 PUBLISHER = """
 import sys, rqfast
 with rqfast.connect(":memory:") as queue:
@@ -17,6 +19,7 @@ assert "aiohttp" not in sys.modules
 """
 
 
+@pytest.mark.slow
 def test_a_program_with_a_file_loads_neither_aiohttp_nor_unused_workers():
     ran = subprocess.run([sys.executable, "-c", PUBLISHER], capture_output=True, text=True, check=False)
     assert ran.returncode == 0, ran.stderr

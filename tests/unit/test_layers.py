@@ -60,6 +60,7 @@ def wrong_imports(module: Path, text: str) -> set[str]:
     return {name for name in imports(module, text) - {own} if DEPTH[name] <= DEPTH[own]}
 
 
+@pytest.mark.slow
 def test_each_package_imports_only_from_the_layers_below() -> None:
     wrong = []
     for path in SOURCE.rglob("*.py"):

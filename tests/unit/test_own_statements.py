@@ -94,6 +94,7 @@ def test_rqlite_gets_bytes_as_numbers_and_text_stays_text() -> None:
     ]
 
 
+@pytest.mark.slow
 @given(st.lists(st.one_of(st.none(), st.integers(-(1 << 63), (1 << 63) - 1), st.text(), st.binary()), max_size=5))
 def test_what_is_taken_is_stored_as_it_is(values: list[Any]) -> None:
     try:

@@ -265,6 +265,7 @@ def test_a_handler_at_work_keeps_its_lease_while_the_clock_moves() -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_a_handler_whose_lease_is_lost_is_cancelled() -> None:
     async def scenario() -> None:
         worker = Worker(NOBODY, visibility=30, concurrency=2)
@@ -556,6 +557,7 @@ def test_two(test_worker):
 """
 
 
+@pytest.mark.slow
 def test_the_fixture_in_a_project_of_its_own(tmp_path: Path) -> None:
     (tmp_path / "test_mine.py").write_text(MODULE, encoding="utf-8")
     ran = run_python(tmp_path, "-m", "pytest", "-q", "-p", "no:cacheprovider")

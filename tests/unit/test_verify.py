@@ -91,6 +91,7 @@ def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return path
 
 
+@pytest.mark.slow
 def test_the_command(path: Path) -> None:
     done = call("verify", "--url", str(path))
     assert (done.status, done.err) == (0, "")

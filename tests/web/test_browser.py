@@ -20,6 +20,8 @@ import rqfast
 from tests.cluster import Cluster, free_port, wait_until
 from tests.web.incident import blocked, dead_letter, shop
 
+pytestmark = pytest.mark.slow
+
 BROWSER = os.environ.get("RQFAST_BROWSER") or shutil.which("chromium") or shutil.which("google-chrome")
 try:
     from playwright.sync_api import Browser, Page, Route, expect, sync_playwright

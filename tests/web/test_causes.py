@@ -25,6 +25,7 @@ def group_page(page, name):
     return page.get("/group", params={"name": name}).text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["hung", "it's", HOSTILE, "x: message 1 of 'running' (attempt 1)\\"])
 def test_every_page_names_a_hung_handler_and_a_missing_subscription(browse, queue, url, name):
     queue.purge(HOSTILE)
@@ -40,6 +41,7 @@ def test_every_page_names_a_hung_handler_and_a_missing_subscription(browse, queu
         assert not re.search("timeout|subscription", group_page(page, "running") + group_page(page, "typ"))
 
 
+@pytest.mark.slow
 def test_a_hung_handler_no_longer_blocks_a_group_that_was_taken_from_it(browse, queue, url):
     with blocked(url, queue):
         queue.pause("hung")
@@ -63,6 +65,7 @@ def test_subscriptions_match_by_name_prefix_and_priority(browse, queue, url):
         assert unserved == list(rows(page.get("/").text)) == ["a", "c", "e1", "f1"]
 
 
+@pytest.mark.slow
 def test_a_group_names_the_causes_in_the_whole_queue(browse, queue):
     assert "No worker serves this queue" in group_page(browse(), HOSTILE)
     queue.pause()
@@ -73,6 +76,7 @@ def test_a_group_names_the_causes_in_the_whole_queue(browse, queue):
         assert forms_of(text).keys() & {"Pause", "Resume"} == {button}
 
 
+@pytest.mark.slow
 def test_the_overview_names_the_largest_blocked_groups(browse, queue, url):
     queue.purge(HOSTILE)
     queue.pause("empty")
@@ -124,6 +128,7 @@ def test_a_list_says_if_it_is_cut(browse, queue, more):
     assert ("the list starts again" in page.get("/groups?after=" + ("gone" if more else "k")).text) == bool(more)
 
 
+@pytest.mark.slow
 def test_limits_and_schedules_page_by_page(browse, queue):
     for n in range(130):
         queue.limit(f"t&{n:03}", 1)

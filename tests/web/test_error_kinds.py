@@ -55,6 +55,7 @@ def assert_one_row_is_gone(before: list[int], after: list[int]) -> None:
     assert after == [row for row in before if row != gone]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ["Delete", "Redrive"])
 def test_a_button_changes_exactly_its_row(browse: Open, queue: rqfast.Transport, verb: str) -> None:
     page = browse(write=True)
@@ -66,6 +67,7 @@ def test_a_button_changes_exactly_its_row(browse: Open, queue: rqfast.Transport,
         assert_one_row_is_gone(before, rows_of(queue))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [["drop", "--yes"], ["redrive"]])
 def test_a_command_changes_exactly_its_row(url: str, queue: rqfast.Transport, command: list[str]) -> None:
     rows = [json.loads(line) for line in call("dead", "errors", "--json", "-u", url).out.splitlines()]
@@ -101,6 +103,7 @@ def test_the_exception_of_a_handler_is_shown_by_its_first_line(url: str, browse:
         assert "OSError: down" in text and "manual" not in text
 
 
+@pytest.mark.slow
 def test_a_row_counts_beyond_one_read(browse: Open, queue: rqfast.Transport) -> None:
     queue.publish_many((f"many-{number}", 1) for number in range(2100))
     while leases := queue.claim_many("w", 600, 500):

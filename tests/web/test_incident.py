@@ -27,6 +27,7 @@ def post(page, action, **fields):
     )
 
 
+@pytest.mark.slow
 def test_the_pages_cover_all_dead_letters_with_a_prefix(browse, queue):
     seqs = dead_letter(queue, [f"a/{n}" for n in range(120)], "old outage") + dead_letter(queue, ["a/x"], "new bug")
     page, seen, links = browse(), [], ["/dead?prefix=a/"]
@@ -68,6 +69,7 @@ def test_only_the_counted_dead_letters_are_deleted(browse, queue):
     assert [letter.group_id for letter in queue.dead_letters()] == ["retrying"]
 
 
+@pytest.mark.slow
 def test_the_tiles_add_up_and_a_retry_ends_no_sleep(browse, queue, url):
     with shop(url, queue):
         queue.publish_many((group, 1) for group in ("running", "retrying", "paused", "shop/sleeps") for _ in range(10))
@@ -81,6 +83,7 @@ def test_the_tiles_add_up_and_a_retry_ends_no_sleep(browse, queue, url):
         assert sum(tiles.values()) - tiles["dead"] == queue.stats().messages
 
 
+@pytest.mark.slow
 def test_a_handler_past_its_timeout_is_shown(browse, queue, url):
     worker, may_end = rqfast.Worker(url), threading.Event()
 
@@ -167,6 +170,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces this cap on memory")
 def test_the_limits_of_a_form_under_a_cap_on_memory(url):
     ran = subprocess.run([sys.executable, "-c", CAPPED, url], capture_output=True, text=True, timeout=100)

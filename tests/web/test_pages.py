@@ -25,6 +25,7 @@ def test_the_overview_counts_messages_by_state(browse: Open) -> None:
         assert f"<span>{state}</span><b>1</b>" in text
 
 
+@pytest.mark.slow
 def test_the_overview_shows_limits(browse: Open, queue: rqfast.Transport[Any]) -> None:
     assert "<h2>Limits</h2>" not in browse().get("/").text
     queue.limit("new", 1, rate=(5, 60))

@@ -39,6 +39,7 @@ def registry(url):
         return db.execute("SELECT * FROM rqfast_schema").fetchall()
 
 
+@pytest.mark.slow
 def test_a_mounted_page_shows_only_its_queue(browse, orders):
     page = browse(write=True)
     assert all("orders" not in page.get(path).text for path in PATHS)
@@ -52,6 +53,7 @@ def test_a_mounted_page_shows_only_its_queue(browse, orders):
     assert browse(queue="orders").get("/queues/-/").status_code == 404
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("home", "start"), [(None, "/queues/orders"), ("orders", "")])
 def test_each_link_form_and_update_names_its_queue(browse, orders, home, start):
     page = browse(queue=home, write=True, all_queues=True)
@@ -91,6 +93,7 @@ def test_the_guard_protects_every_queue(browse, orders):
     assert not orders.stats().queue_paused
 
 
+@pytest.mark.slow
 def test_it_creates_and_upgrades_no_queue(browse, orders, url):
     with closing(sqlite3.connect(url)) as db, db:
         db.execute("UPDATE rqfast_schema SET revision=0 WHERE queue='orders'")
@@ -104,6 +107,7 @@ def test_it_creates_and_upgrades_no_queue(browse, orders, url):
     assert registry(url) == before
 
 
+@pytest.mark.slow
 def test_the_list_follows_the_database(browse, url):
     page = browse(all_queues=True)
     assert "<details" not in page.get("/").text
@@ -116,6 +120,7 @@ def test_the_list_follows_the_database(browse, url):
     wait_until(lambda: "the end of the queue", lambda: page.get("/queues/mails/dead").status_code == 404)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="only Linux lists the open files")
 def test_threads_and_files_do_not_grow_with_the_queues(browse, url):
     names = [f"q{n}" for n in range(3 * MAX_OPEN)]

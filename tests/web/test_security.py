@@ -64,6 +64,7 @@ def test_the_host_header_cannot_change_the_permission(browse: Open, queue: rqfas
     assert "pause" not in asked
 
 
+@pytest.mark.slow
 def test_without_write_it_is_read_only(browse: Open, queue: rqfast.Transport[Any]) -> None:
     page = browse()
     assert all("/do/" not in page.get(path).text for path in PATHS)
@@ -116,6 +117,7 @@ def test_a_form_cannot_lead_to_another_site(browse: Open) -> None:
         assert re.match(r"/[^/\\]", answer.headers["Location"])
 
 
+@pytest.mark.slow
 def test_only_known_host_names(browse: Open) -> None:
     page = browse(hosts={"localhost", "queue.example"})
     for host, status in {
@@ -140,6 +142,7 @@ def test_a_password(browse: Open) -> None:
     assert page.get("/", auth=("ann", "se:crét")).status_code == 200
 
 
+@pytest.mark.slow
 def test_every_answer_protects_the_browser(browse: Open) -> None:
     page = browse(write=True)
     for path in (*PATHS, STATIC, "/missing", "/do/pause"):

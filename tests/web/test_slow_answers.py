@@ -12,6 +12,8 @@ from tests.cluster import wait_until
 from tests.proxy import Proxy
 from tests.web.forms import ORIGIN, send
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def proxy():
