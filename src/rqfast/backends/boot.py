@@ -32,14 +32,14 @@ def windows_boot() -> tuple[str, float]:
     """Return what the wall clock showed at the boot, and the boot's age."""
     import ctypes
 
-    if sys.platform != "win32":
-        raise OSError("this is not Windows")
-    fields = ctypes.create_string_buffer(BOOT_TIME_AND_BIAS.size)
-    if ctypes.WinDLL("ntdll").NtQuerySystemInformation(TIME_OF_DAY, fields, len(fields), None):
-        raise OSError("the boot time cannot be read")
-    # Setting the clock moves both numbers by the same amount.
-    boot_time, bias = BOOT_TIME_AND_BIAS.unpack(fields.raw)
-    # time.monotonic() has another source since Python 3.13, and processes of several versions may share a file.
-    milliseconds = ctypes.WinDLL("kernel32").GetTickCount64
-    milliseconds.restype = ctypes.c_uint64
-    return f"boot at {boot_time - bias}", milliseconds() / 1000
+    if sys.platform == "win32":
+        fields = ctypes.create_string_buffer(BOOT_TIME_AND_BIAS.size)
+        if ctypes.WinDLL("ntdll").NtQuerySystemInformation(TIME_OF_DAY, fields, len(fields), None):
+            raise OSError("the boot time cannot be read")
+        # Setting the clock moves both numbers by the same amount.
+        boot_time, bias = BOOT_TIME_AND_BIAS.unpack(fields.raw)
+        # time.monotonic() has another source since Python 3.13, and processes of several versions may share a file.
+        milliseconds = ctypes.WinDLL("kernel32").GetTickCount64
+        milliseconds.restype = ctypes.c_uint64
+        return f"boot at {boot_time - bias}", milliseconds() / 1000
+    raise OSError("this is not Windows")

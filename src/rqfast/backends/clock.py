@@ -99,13 +99,13 @@ def log_refused(ahead: float, node: str) -> None:
 def boot_clock() -> tuple[str, float]:
     """Return an id of the machine's boot, and the seconds since that boot. Setting the wall clock changes neither."""
     with suppress(OSError, AttributeError, ImportError):
-        if sys.platform == "linux":
-            boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
-            return boot, time.clock_gettime(time.CLOCK_BOOTTIME)
         if sys.platform == "darwin":
             return macos_boot()
         if sys.platform == "win32":
             return windows_boot()
+        if sys.platform == "linux":
+            boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+            return boot, time.clock_gettime(time.CLOCK_BOOTTIME)
     # This id stays the same after a reboot. The anchor is then behind, so a lease can end late but never early.
     return f"{ANY_BOOT}{socket.gethostname()}", time.monotonic()
 
