@@ -25,7 +25,7 @@ def small_disk(folder: Path, size: str) -> Iterator[Path]:
     """Mount a small file system. Skip the test if that fails."""
     mount = shutil.which("mount")
     if sys.platform != "linux" or mount is None or os.geteuid() != 0:
-        pytest.skip("a small disk is mounted by root, on Linux")
+        pytest.skip("a small disk needs root and Linux's tmpfs, which Windows and macOS lack")
     folder.mkdir()
     mounted = subprocess.run(
         [mount, "-t", "tmpfs", "-o", f"size={size}", "tmpfs", str(folder)], capture_output=True, check=False, timeout=30

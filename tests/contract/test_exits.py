@@ -17,7 +17,7 @@ from tests.contract import exiting
 from tests.contract.conftest import COLOURS, ENGINES
 from tests.contract.views import Queue, queue_name
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.name != "posix", reason="signals as POSIX has them")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.name != "posix", reason="Windows has no POSIX signals")]
 
 WAYS = {"exit": 0, "SIGINT": -signal.SIGINT, "SIGTERM": exiting.TOLD_TO_END}
 SECONDS = 30.0

@@ -8,10 +8,10 @@ import pytest
 import rqfast
 
 HOUR = 3600.0
-NO_BOOT_ID = "freebsd14"
+THIS_SYSTEM, NO_BOOT_ID = "this system", "no boot id"
 
 
-@pytest.fixture(params=[sys.platform, NO_BOOT_ID], ids=["this system", "no boot id"])
+@pytest.fixture(params=[THIS_SYSTEM, NO_BOOT_ID])
 def system(request):
     return request.param
 
@@ -20,7 +20,10 @@ def connect(path, system, *, ahead=0.0):
     """Open a file on a system whose wall clock is ahead by these seconds at that moment."""
     real = time.time
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(sys, "platform", system)
+        if system == NO_BOOT_ID and sys.platform == "win32":
+            patch.delattr("ctypes.WinDLL")  # Another platform would need fcntl.
+        elif system == NO_BOOT_ID:
+            patch.setattr(sys, "platform", "freebsd14")
         patch.setattr(time, "time", lambda: real() + ahead)
         return rqfast.connect(path)
 

@@ -212,7 +212,7 @@ def wait_across_a_fork(folder: Path) -> None:
         is_woken("parent/", lease)
 
 
-@pytest.mark.skipif(not HAS_FORK, reason="no fork on this system")
+@pytest.mark.skipif(not HAS_FORK, reason="Windows has no fork")
 def test_commits_wake_both_sides_of_a_fork(tmp_path: Path) -> None:
     process = CONTEXT.Process(target=wait_across_a_fork, args=(tmp_path,), daemon=True)
     process.start()

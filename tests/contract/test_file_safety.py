@@ -13,7 +13,7 @@ from rqfast.backends.sqlite.files import CHECK_INTERVAL
 from tests.contract.fork_safety import check_file
 from tests.contract.test_fork_safety import run
 
-pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="open files cannot be removed")
+pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot remove open files")
 
 
 @pytest.mark.parametrize("name", ["q.db", "q.db-wal", "q.db-shm"])

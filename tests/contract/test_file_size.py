@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import sqlite3
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -63,6 +64,8 @@ def shrinking_threads() -> list[threading.Thread]:
     [("sync", ack_all), ("async", purge), ("hub", ack_all), ("sync", drop_dead_letters), ("async", end_history)],
 )
 def test_an_idle_file_shrinks(tmp_path: Path, mode: str, empty: Callable[[View], None]) -> None:
+    if mode == "hub" and sys.platform == "win32":
+        pytest.skip("Python on Windows has no Unix sockets")
     path = tmp_path / "queue.db"
     with rqfast.connect(path) as producer:
         fill(producer)

@@ -15,7 +15,7 @@ from tests.contract.fork_safety import ENDINGS, ROLES
 from tests.contract.processes import CONTEXT, HAS_FORK, join_all
 from tests.hub import HubInThread
 
-pytestmark = pytest.mark.skipif(not HAS_FORK, reason="no fork on this system")
+pytestmark = pytest.mark.skipif(not HAS_FORK, reason="Windows has no fork")
 
 # In these cases a connection crosses the fork, and rqfast restores its locks.
 CROSSING = ["user's connection", "fork in C"] if sys.platform == "linux" else []

@@ -16,7 +16,7 @@ from tests.contract.forked import FORKS, fork_and_fail, fork_elsewhere, fork_on_
 from tests.contract.processes import CONTEXT, HAS_FORK, join_all
 from tests.contract.views import Queue, queue_name, run_async
 
-pytestmark = pytest.mark.skipif(not HAS_FORK, reason="no fork on this system")
+pytestmark = pytest.mark.skipif(not HAS_FORK, reason="Windows has no fork")
 
 
 @pytest.fixture

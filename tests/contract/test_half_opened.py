@@ -70,7 +70,7 @@ def test_the_repr_of_a_transport_that_did_not_open(kind: Any) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.platform == "win32", reason="limits what POSIX limits")
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no RLIMIT_NOFILE")
 @pytest.mark.parametrize("colour", ["sync", "async"])
 @pytest.mark.parametrize("engine", IN_PROCESS)
 def test_opening_without_free_file_descriptors(

@@ -17,7 +17,7 @@ from tests.contract.interrupted import HAS_TIMER, HUNG_SECONDS, STREAM, Report, 
 from tests.contract.processes import CONTEXT, join_all
 from tests.contract.views import Queue, View, queue_name
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not HAS_TIMER, reason="no timer that sends signals")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not HAS_TIMER, reason="Windows has no setitimer")]
 
 SECONDS = 2.0
 

@@ -89,7 +89,7 @@ async def cancel_claims(transport: Any, count: int) -> None:
 
 
 @on_two
-@pytest.mark.skipif(sys.platform == "win32", reason="counts what POSIX shows")
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no /proc to count sockets and memory in")
 def test_ten_thousand_cancelled_claims(q: Queue) -> None:
     """Sockets, threads, tasks, memory and messages are as before."""
 

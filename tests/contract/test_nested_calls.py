@@ -99,7 +99,7 @@ def test_a_nested_call_at_any_line(queue: Any, outer: str) -> None:
     ledger.check()
 
 
-@pytest.mark.skipif(not hasattr(signal, "setitimer"), reason="no timer that sends signals")
+@pytest.mark.skipif(not hasattr(signal, "setitimer"), reason="Windows has no setitimer")
 def test_signal_handlers_that_use_the_queue(queue: Any) -> None:
     ledger = Ledger(queue)
     handled = 0

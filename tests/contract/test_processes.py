@@ -197,7 +197,7 @@ def test_ten_processes_open_a_queue_that_is_not_there_yet(q: Queue) -> None:
     assert len(left) == len({lease.group_id for lease in left}) == 10
 
 
-@pytest.mark.skipif(not HAS_FORK, reason="no fork on this system")
+@pytest.mark.skipif(not HAS_FORK, reason="Windows has no fork")
 @pytest.mark.not_on("async", "dev server", "one node", "three nodes", "hub on node", reason="needs a sync file queue")
 def test_both_sides_of_a_fork_go_on(q: Queue) -> None:
     process = CONTEXT.Process(target=use_after_fork, args=(q.address,), daemon=True)

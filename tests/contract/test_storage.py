@@ -24,7 +24,7 @@ from tests.contract.processes import CONTEXT, join_all
 from tests.contract.storage import filled, give_up_rights, small_disk, without_sync
 from tests.contract.views import Address, Lease, View, open_address
 
-pytestmark = pytest.mark.skipif(os.name != "posix", reason="disks and modes of files as POSIX has them")
+pytestmark = pytest.mark.skipif(os.name != "posix", reason="Windows has no POSIX file modes or size limits")
 
 LARGE = "x" * 3000
 OWN = [["INSERT INTO own(mark) VALUES(?)", "own"]]

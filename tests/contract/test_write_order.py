@@ -102,7 +102,7 @@ def interrupt_a_wait(path: str) -> None:
         second.publish("g", "second")
 
 
-@pytest.mark.skipif(not HAS_TIMER, reason="no timer that sends signals")
+@pytest.mark.skipif(not HAS_TIMER, reason="Windows has no setitimer")
 def test_an_interrupt_during_the_wait(tmp_path: Path) -> None:
     """The call ends at once, and nobody waits for the lock that it asked for."""
     path = tmp_path / "queue.db"

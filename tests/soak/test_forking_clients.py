@@ -13,7 +13,7 @@ from tests.soak.test_soak import soak
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.skipif(not HAS_FORK, reason="no fork on this system")
+@pytest.mark.skipif(not HAS_FORK, reason="Windows has no fork")
 def test_children_publish(tmp_path: Path) -> None:
     done = soak(tmp_path, "q.db", "--fork-every", "0.2", "--keep", "--need-taken-over", "0")
     assert (done.returncode, done.stderr) == (0, ""), done.stdout

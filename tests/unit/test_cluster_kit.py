@@ -149,7 +149,7 @@ def test_basic_auth_and_tls(tmp_path: Path) -> None:
         assert stranger.request("POST", "/db/query", b'["SELECT 1"]')[0] == 401
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="the death signal is Linux's")
+@pytest.mark.skipif(sys.platform != "linux", reason="Windows and macOS send no signal when a parent dies")
 def test_servers_die_with_a_killed_test_process() -> None:
     script = "import sys; from tests.cluster import Node; n = Node().start(); print(n._process.pid, flush=True)"
     script += "; sys.stdin.read()"
