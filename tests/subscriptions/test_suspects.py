@@ -58,6 +58,24 @@ def test_suspects_are_found_after_their_attempts_were_reset(place, reset):
     assert handler.seen == [(2, 1)] * len(GROUPS)
 
 
+def test_a_retry_by_an_older_worker_causes_no_warning(place, caplog):
+    worker, handler = place.worker(), Together()
+    worker.subscriber(name="handle", max_attempts=9, dead_letter=True)(handler)
+    caplog.set_level("INFO", "rqfast.worker")
+
+    async def scenario():
+        async with place.connect() as queue:
+            await queue.publish_many((group, 1) for group in GROUPS)
+            await queue.nack_many(await queue.claim_many(limit=10))
+        # eb4eb64 does not know this column.
+        place.execute(f"UPDATE {place.table('messages')} SET retried=NULL")
+        await worker.serve(burst=True)
+
+    run(scenario())
+    assert handler.seen == [(2, 1)] * len(GROUPS)
+    assert [record.levelname for record in caplog.records if "left no outcome" in record.message] == ["INFO"]
+
+
 @pytest.mark.parametrize("before", ["failure", "crash"])
 def test_an_interrupted_last_attempt_is_repeated_alone(place, before):
     worker, handler = place.worker(), Together()

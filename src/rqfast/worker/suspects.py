@@ -88,8 +88,9 @@ class Quarantine:
         if suspects:
             if time.monotonic() - self._last_seen > QUIET_SECONDS and self._is_free:
                 self._seconds_left = random.uniform(MIN_HOLD, MAX_HOLD)
-                log.warning(
-                    "%s: the previous attempt of %s was interrupted, as by a crash; such messages run one at a time",
+                # It is no warning, because a retry by a worker from before version 4.1 of the tables looks the same.
+                log.info(
+                    "%s: the previous attempt of %s left no outcome, as in a crash; such messages run one at a time",
                     consumer.name, suspects[0], extra=suspects[0].log_fields,
                 )  # fmt: skip
             self._last_seen = time.monotonic()
