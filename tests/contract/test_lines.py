@@ -71,18 +71,18 @@ def test_a_backlog_in_a_wider_line_moves_to_its_own(q, clock):
     assert names([view.claim("w", ack=x), view.claim("w", ack=y)]) == ["a/0", "z"]
 
 
-def test_a_claim_that_goes_back_unused_does_not_count_for_a_rate(q, clock):
+def test_a_claim_that_goes_back_unused_does_not_count_for_a_rate(q, clock, monkeypatch):
+    # Otherwise the leases go back after 0.1 s, which on a slow machine is before the other claim.
+    monkeypatch.setattr("rqfast.dispatch.holding.MAX_URGENT_WAIT", 600)
     view = q.open(clock=clock)
     view.limit("", rate=(8, 100))
     view.publish_many((f"g{n}", n) for n in range(30))
     with rqfast.connect(q.url, **q.options, clock=clock, claim_ahead=6) as ahead:
         ahead.ack(ahead.claim("w", 600))
         clock.advance(50)
-        # Five leases wait and count. On a slow machine, they may have gone back already.
-        early = len(view.claim_many("w", 600, limit=20))
-        assert 2 <= early <= view.stats().running <= 7
-    assert view.limits()[0].claimed_now == 1 + early
-    assert len(view.claim_many("w", 600, limit=20)) == 7 - early
+        assert len(view.claim_many("w", 600, limit=20)) == 2
+    assert view.limits()[0].claimed_now == 3
+    assert len(view.claim_many("w", 600, limit=20)) == 5
     # Only the first claim has left the period.
     clock.advance(51)
     assert len(view.claim_many("w", 600, limit=20)) == 1
