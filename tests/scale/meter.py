@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -35,6 +36,9 @@ class Meter:
         patch.setattr(sqlite3, "connect", partial(self._connect, sqlite3.connect))
 
     def _connect(self, connect: Any, *args: Any, factory: Any = sqlite3.Connection, **options: Any) -> Any:
+        if threading.current_thread().name == "rqfast: shrink":
+            # It wakes by real time, so its steps would count for whichever call runs then.
+            return connect(*args, factory=factory, **options)
         meter = self
 
         class Counted(factory):  # type: ignore[misc]
