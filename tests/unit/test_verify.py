@@ -69,6 +69,7 @@ def node(applied: int, stored: int, last: int | None = None, pending: int = 0, e
         ([node(7, 6), node(7, 6)], True, True),
         ([node(7, 6), node(6, 6)], False, False),
         ([node(7, 6), node(7, 6, last=8)], False, False),
+        ([node(7, 7), node(7, 7, last=2)], True, True),  # It has just installed a snapshot.
         ([node(7, 6), node(7, 6, pending=1)], False, False),
         ([node(7, 7), node(7, 6)], False, True),
         ([node(7, 7), node(-1, -1, error="down")], True, True),

@@ -173,7 +173,8 @@ def have_same_index(states: Sequence[NodeState], is_stable: bool) -> bool:
     able = [state for state in states if not state.error]
     if not able or any(state.pending for state in able):
         return False
-    if len({state.applied for state in able} | {state.last for state in able}) > 1:
+    # A node that has just installed a snapshot has applied more than its log holds.
+    if len({state.applied for state in able}) > 1 or any(state.last > state.applied for state in able):
         return False
     return is_stable or len({state.stored for state in able}) == 1
 
