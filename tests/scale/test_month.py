@@ -6,8 +6,10 @@ import asyncio
 import contextlib
 import gc
 import logging
+import sqlite3
 import sys
 import time
+import weakref
 from contextlib import closing
 from pathlib import Path
 
@@ -160,7 +162,15 @@ class Shop:
             sizes |= {end: Path(f"{q.database.path}{end}").stat().st_size for end in ("", "-wal")}
         gc.collect()
         # The blocks include strings and numbers, which the garbage collector does not know.
-        return sizes | {"objects": len(gc.get_objects()), "blocks": sys.getallocatedblocks()}
+        return sizes | {"objects": count_objects(), "blocks": sys.getallocatedblocks()}
+
+
+def count_objects():
+    """Leave out the weak references to cursors. Each connection of sqlite3 clears them only after 200 more."""
+    objects = gc.get_objects()
+    connections = [one for one in objects if issubclass(type(one), sqlite3.Connection)]
+    lists = [one for one in gc.get_referents(*connections) if type(one) is list]
+    return len(objects) - sum(type(one) is weakref.ref and one() is None for held in lists for one in held)
 
 
 @pytest.mark.slow
