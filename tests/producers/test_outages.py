@@ -146,6 +146,28 @@ def test_a_plain_call_behind_waiting_messages_times_out(site, connect):
     assert (site.events("g"), site.events("h")) == (list(range(10)), [])
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("backlog", [1, 12_000])
+def test_plain_calls_behind_waiting_messages_outlast_a_short_outage(site, connect, backlog):
+    producer, *callers = connect(callers=7, timeout=60)
+    producer.publish_many([(group, group) for group in ("acked", "nacked", "claimed")])
+    acked, nacked = producer.claim_many(visibility=600, limit=2)
+    with site.outage():
+        producer.submit(lambda: [producer.queue.publish_soon("g", n) for n in range(backlog)]).result(60)
+        calls = [
+            callers[0].start("publish", "g", "last"),
+            callers[1].start("publish", "h", 1, delay=1, headers={"a": 1}),
+            callers[2].start("publish_many", [("i", 1)], atomic=True),
+            callers[3].start("ack", acked),
+            callers[4].start("nack", nacked),
+            callers[5].start("claim"),
+        ]
+        assert not concurrent.futures.wait(calls, 1).done
+    assert [call.exception(60) for call in calls] == [None] * 6
+    producer.flush()
+    assert calls[-1].result() is not None and site.count() == backlog + 5
+
+
 def test_each_caller_gets_the_error_of_its_own_messages(site, connect):
     site.refuse_poison()
     first, second, third = connect(callers=3)

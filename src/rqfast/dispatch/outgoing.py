@@ -153,7 +153,8 @@ class Outgoing:
             self.on_outage(unavailable)
         batch.reject_impatient(error)
         # The batch may be repeated for hours. The calls behind it must not wait for that.
-        for call in batcher.expire(now):
+        # But each gets its whole timeout, because the batch may have waited only briefly.
+        for call in batcher.expire(now, now + self.timeout, self.stalled_since + self.timeout):
             call.reject_caller(copy(unavailable))
         if batch.has_callers:
             batcher.limit_deadlines(now + self.timeout)
