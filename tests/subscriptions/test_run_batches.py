@@ -27,7 +27,7 @@ def by_group(numbers, groups):
 
 
 def make_table(place):
-    table = f"numbers_{place.table('messages').strip(chr(34))}"
+    table = f"rqfast_{place.queue}_numbers"  # With this name, it is dropped with the queue.
     place.execute(f"CREATE TABLE {table}(n INT UNIQUE CHECK(n<>-1))")
     return table
 
