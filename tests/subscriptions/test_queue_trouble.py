@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from contextlib import closing, contextmanager
+from contextlib import AsyncExitStack, closing, contextmanager
 
 import pytest
 
@@ -31,10 +31,19 @@ class Outage:
             self.has_begun = True
             self.server.close()
 
+    async def _try_to_start(self, stack):
+        """A worker does not start if a reply misses its short timeout, as on a busy machine."""
+        try:
+            return await stack.enter_async_context(serving(self.worker))
+        except Unavailable:
+            assert not self.has_begun
+            return None
+
     async def play(self, messages, condition, seconds=1.0):
         async with rqfast.connect_async(self.server.url) as queue:
             await queue.publish_many(messages)
-        async with serving(self.worker):
+        async with AsyncExitStack() as stack:
+            await until(lambda: self._try_to_start(stack), "the worker to start")
             await until(lambda: self.has_begun, "the outage")
             await asyncio.sleep(seconds)
             with DevServer(self._path, self.server.port):
