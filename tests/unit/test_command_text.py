@@ -64,6 +64,13 @@ def test_arguments_files_and_output_are_utf8(tmp_path, locale):
     assert "brak ż.csv" in command("publish", "--file", "brak ż.csv", "--group-field", "who", status=1)
 
 
+@pytest.mark.parametrize("locale", LOCALES)
+def test_a_path_from_the_environment_is_utf8(tmp_path, locale):
+    with rqfast.connect(tmp_path / "Łódź.db") as queue:
+        queue.publish("g", 1)
+    assert "Łódź.db" in run(tmp_path, "schema", "show", variables=LOCALES[locale] | {"RQFAST_URL": "Łódź.db"})
+
+
 def test_a_reader_that_has_gone_ends_the_command_quietly(tmp_path):
     with rqfast.connect(tmp_path / "q.db") as queue:
         queue.publish("g", 1)
