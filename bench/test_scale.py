@@ -84,8 +84,8 @@ def test_worker(benchmark: Any, server: Server, report: Report, sizes: Sizes, ro
     few, *many = sizes.groups
     sides = [(few, PREFIX), *((groups, prefix) for groups in many for prefix in (PREFIX, None))]
     worked: dict[tuple[int, str | None], list[Worked]] = {side: [] for side in sides}
-    if not server.nodes:
-        rounds *= 8  # A round in a file is short, and a disk varies by a third from one to the next.
+    # A round is short. A disk varies by a third from one to the next, and a node's snapshot can take longer than one.
+    rounds *= 4 if server.nodes else 8
 
     def run() -> None:
         with ExitStack() as stack:
@@ -95,6 +95,7 @@ def test_worker(benchmark: Any, server: Server, report: Report, sizes: Sizes, ro
                 names[groups, prefix] = f"q{len(names)}"
                 queue = stack.enter_context(rqfast.connect(server.url, queue=names[groups, prefix]))
                 publish(queue, groups, each=sizes.handled // groups + 1)
+            server.snapshot()
             for n in range(rounds):
                 for side in sides[::-1] if n % 2 else sides:
                     worked[side].append(run_worker(server, names[side], sizes.handled, side[1]))
