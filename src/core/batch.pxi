@@ -47,6 +47,7 @@ cdef class Batch:
 
     Attributes:
         since: when the database last made progress for it, on the dispatcher's clock.
+        may_overtake: other calls were waiting or in flight when it was made.
     """
 
     cdef readonly int lane
@@ -70,6 +71,7 @@ cdef class Batch:
     cdef readonly ReplySummary outcome
     cdef bint has_dependents
     cdef public double since
+    cdef readonly bint may_overtake
 
     def __init__(self, int lane=0):
         self.lane = lane

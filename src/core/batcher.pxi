@@ -17,6 +17,7 @@ cdef class Batcher:
     some. Then the server handles one request while the callers of the other run. With fewer, a second request costs more.
     A batch ends at `max_rows` rows or `max_size` bytes. After a full disk, `max_rows` is smaller for a few batches.
     An admin operation has its own request, after all earlier operations have ended. Later ones wait for it.
+    A claim that names its groups or is held waits for the earlier operations of its groups.
     It fails the operations that `streams` refuses, before any of them gets into a batch.
     """
 
@@ -343,7 +344,8 @@ cdef class Batcher:
                   and not self._starts_with_run())
         self.limit = min(self.max_rows, ((<OperationQueue>self.queues[0]).size() + 1) // 2) if halves else self.max_rows
         # Exclusive transactions alternate with claims, which cannot share their request.
-        if not (lane == 0 and self.last_exclusive and self.claims.size()):
+        cdef bint only_claims = lane == 0 and self.last_exclusive and self.claims.size() > 0
+        if not only_claims:
             # Operations left in the lane's own queue may have to precede shared ones of the same group.
             if self._fill(batch, self.queues[lane], False) and not batch.exclusive and self._takes_shared(batch):
                 self._fill(batch, self.shared, True)
@@ -356,7 +358,9 @@ cdef class Batcher:
         elif batch.size <= self.max_size and self._can_help() and self._take_settlements(batch):
             self._fill_claims(batch)
         if not batch.rows:
-            return None
+            # If no claim can use its turn, the others must not wait for it.
+            return self.next_batch(lane) if only_claims else None
+        batch.may_overtake = self._has_waiting() or any(self.in_flight)
         self.in_flight[lane] = batch
         return batch
 
@@ -623,15 +627,44 @@ cdef class Batcher:
         cdef Py_ssize_t at = self.claims.head, end = len(self.claims.items)
         cdef list kept = []
         cdef Claim call
+        cdef Unfinished others = None
         while at < end:
             call = <Claim>self.claims.items[at]
             if batch.rows >= self.limit:
                 break
             at += 1
-            if not call._is_abandoned() and not batch.add_claim(call):
+            if call._is_abandoned():
+                continue
+            if call.is_held or (not call.may_overtake and call._names_groups()):
+                if others is None:
+                    others = self._unfinished_calls(self._blocked_before_admin())
+                if others._precede(call):
+                    call.is_held = True
+                    kept.append(call)
+                    continue
+            if not batch.add_claim(call):
                 kept.append(call)
         self.claims.cut(at, kept)
         return 0
+
+    cdef list _blocked_before_admin(self):
+        # An admin operation waits for the queued claims. So they must wait neither for it nor for what it blocks.
+        for at, call in enumerate(self.blocked):
+            if (<Operation>call).kind == IS_ADMIN:
+                return self.blocked[:at]
+        return self.blocked
+
+    def unfinished_calls(self):
+        """Return the operations that wait or are in flight."""
+        return self._unfinished_calls(self.blocked)
+
+    cdef Unfinished _unfinished_calls(self, list blocked):
+        cdef list calls = blocked + self.shared.to_list()
+        for queue, batch in zip(self.queues, self.in_flight):
+            calls += (<OperationQueue>queue).to_list()
+            if batch is not None:
+                calls += batch.calls()
+        return Unfinished(calls)
 
     def finish(self, Batch batch not None):
         """End a batch, whatever its result. Its groups may now change lanes."""

@@ -438,6 +438,8 @@ cdef class Claim(Operation):
     A worker sets `runs` to take the runs of that many groups. They share `limit`, and each has at most `depth` messages.
 
     With `is_ahead`, it may leave large events in the queue. See sql/queue/ahead.sql.
+
+    With `is_held`, it waits for the earlier calls for its groups. With `may_overtake`, it never does.
     """
 
     cdef readonly str worker
@@ -454,6 +456,8 @@ cdef class Claim(Operation):
     cdef public bint has_polled
     cdef public bint is_ahead
     cdef public bint applied
+    cdef public bint may_overtake
+    cdef bint is_held
     cdef readonly Settlement ack
     cdef bint ack_lost
     # Keeps an object alive until the result is there.
@@ -479,11 +483,22 @@ cdef class Claim(Operation):
         self.future = future
         self.keepalive = keepalive
 
+    def follow_all(self):
+        """Count all calls so far as earlier ones. Its own acks were made after it."""
+        self.made = _calls_made + 1
+
     def detach_ack(self):
         """Drop the `ack=`, which is done. The claim is now like any other."""
         if self.ack is not None:
             self.applied = True
         self.ack = None
+
+    cdef bint _names_groups(self) except -1:
+        return self.group_filter is not None and self.group_filter[0] == "list"
+
+    cdef bint _is_late(self, double now, double grace) except -1:
+        # The time that it waits for messages does not count while they make progress.
+        return self.deadline <= now and (grace <= now or not self.is_held)
 
     cdef int _succeed(self, object value) except -1:
         self.ack = None

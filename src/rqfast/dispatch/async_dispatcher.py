@@ -34,6 +34,7 @@ from .._core import (
     Settlement,
     Submitter,
     Transaction,
+    Unfinished,
     collect_results,
     note_fork,
     one_per_run,
@@ -103,6 +104,7 @@ class Dispatcher:
         )
         self.new_future: Callable[[], CallFuture[Any]] = self.submitter.new_future
         self.start: Callable[[Operation], None] = self.submitter.start
+        self.unfinished_calls: Callable[[], Unfinished] = self._batcher.unfinished_calls
         self.timers: Timers = Timers(self, backend)
         self.waiting_claims: WaitingClaims = WaitingClaims(self, backend, self._policy)
         self.claim_ahead: ClaimAhead = ClaimAhead(self, options.claim_ahead, backend.statements)
@@ -528,7 +530,8 @@ class Dispatcher:
         for claim, leases in summary.stale_leases:
             self._run_in_background(self._refresh_leases(claim, leases))
         if summary.empty_claims:
-            self.waiting_claims.on_empty(summary.empty_claims, again=summary.timer_due and not self.timers.are_ignored)
+            again = summary.timer_due and not self.timers.are_ignored
+            self.waiting_claims.on_empty(summary.empty_claims, again=again, may_be_early=batch.may_overtake)
         if summary.published_priority is not None and summary.published_priority >= 0:
             self.waiting_claims.on_published(summary.published_priority)
         notify.notify_committed(self._backend.key, batch)

@@ -301,10 +301,14 @@ class BlockingSqliteDispatcher:
 
     def claim(self, call: Claim, acks: Sequence[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
         """Claim messages, and poll until `wait_until`. The last of `acks` commits with the claim."""
+        call.follow_all()
         for ack in acks[-1:]:
             ack.attach_claim(call)
-        others = acks[:-1]
-        acked = False
+        return self._claim_until(call, acks[:-1], on_lost)
+
+    def _claim_until(self, call: Claim, others: Sequence[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
+        acked = is_held = False
+        may_be_early = self._is_waited_for()
         while True:
             self._run_timers(self._is_timer_due)
             seen = self._sleeping.notifications
@@ -313,7 +317,7 @@ class BlockingSqliteDispatcher:
                 self._check_prefix(call)
                 # What a reply says about work is not true for certain groups.
                 at_once = call.group_filter is None and self._policy.claims_at_once(call.min_priority)
-                if acks_too or at_once or self._find_work(call):
+                if acks_too or at_once or is_held or self._find_work(call):
                     leases = self._claim_next(call, others, on_lost)
                     if leases:
                         return leases
@@ -333,9 +337,17 @@ class BlockingSqliteDispatcher:
                     raise
                 return []
             left = call.wait_until - time.monotonic()
-            if left <= 0 and not self._is_timer_due:
+            if left > 0 or self._is_timer_due:
+                self._sleep(max(0.0, min(left, self._policy.rest(self.now()))), seen)
+            elif may_be_early:
+                # Try once more. The earlier calls for its groups have ended by now, or it is sent behind them.
+                may_be_early, is_held = False, self._write_lock.run(partial(self._hold, call))
+            else:
                 return []
-            self._sleep(max(0.0, min(left, self._policy.rest(self.now()))), seen)
+
+    def _hold(self, call: Claim) -> bool:
+        self._batcher.take_in(self._arrived)
+        return self._batcher.unfinished_calls().hold(call)
 
     def take_ahead(self, call: Claim) -> Lease[Any] | None:
         """See `BlockingClaimAhead.take`."""

@@ -40,7 +40,8 @@ def _arguments(claim: Claim) -> Arguments:
 def _new_claim(arguments: Arguments, limit: int) -> Claim:
     worker, visibility, min_priority, groups = arguments
     claim = Claim(worker, visibility, min_priority, limit, True, False, groups)
-    claim.deadline = math.inf
+    # If it finds nothing, the caller's own claim follows.
+    claim.deadline, claim.may_overtake = math.inf, True
     return claim
 
 

@@ -174,11 +174,6 @@ class Outgoing:
             yield Step(lambda: is_over() or wait.error is not None)
         return None if is_over() else wait.error
 
-    def catch_up(self) -> Steps:
-        """Wait for the calls in the background so far. They continue if that times out."""
-        up_to = calls_made()
-        yield from self.until(lambda: self._has_ended(up_to))
-
     def finish(self, up_to: int | None = None) -> Steps:
         """Wait for the calls in the background so far, or up to this number. Give them up if that times out."""
         last = calls_made() if up_to is None else up_to

@@ -66,6 +66,7 @@ class WaitingClaims:
 
     def start(self, claim: Claim) -> None:
         """Send a claim at once if it will probably find a message or a request is due anyway. Else poll first."""
+        claim.follow_all()
         self._dispatcher.set_call_deadline(claim)
         at_once = claim.group_filter is None and self._policy.claims_at_once(claim.min_priority)
         if claim.ack is not None or at_once or self._dispatcher.has_waiting:
@@ -123,15 +124,16 @@ class WaitingClaims:
         elif self._notified is not None and (not claim.has_polled or claim.wait_until < self._sleeping_until):
             self._notified.set()
 
-    def on_empty(self, claims: list[Claim], *, again: bool = False) -> None:
+    def on_empty(self, claims: list[Claim], *, again: bool = False, may_be_early: bool = False) -> None:
         """Answer claims that found nothing, or let them wait again.
 
         Args:
             again: a timer is due, after which there may be work. Poll again for all claims.
+            may_be_early: they may have overtaken other calls. The next poll finds that out.
         """
         for claim in claims:
             claim.detach_ack()
-            more = again or self._policy.may_find_more(claim)
+            more = again or (may_be_early and not claim.may_overtake) or self._policy.may_find_more(claim)
             if claim.wait_until == ENDED or (claim.wait_until <= time.monotonic() and not more):
                 claim.resolve(claim.empty())
             else:
@@ -210,6 +212,8 @@ class WaitingClaims:
         if not polled:
             return
         began = time.monotonic()
+        # Look at these first. One that ends during the poll may have come too late for it.
+        unfinished = None if all(claim.may_overtake for claim in polled) else self._dispatcher.unfinished_calls()
         try:
             await self._dispatcher.opened()
             await self._choose_indexes(polled)
@@ -234,11 +238,13 @@ class WaitingClaims:
                 continue
             if (claim.min_priority, claim.group_filter) in has_work:
                 self._send(claim, now)
-            elif claim.wait_until <= now:
-                claim.resolve(claim.empty())
-            else:
+            elif claim.wait_until > now:
                 claim.has_polled = True
                 self._claims.append(claim)
+            elif unfinished is not None and unfinished.hold(claim):
+                self._send(claim, now)
+            else:
+                claim.resolve(claim.empty())
 
     async def _find_work(self, filters: list[ClaimFilter]) -> dict[ClaimFilter, WorkFound]:
         """Poll for the first filter, and for all others that may have work.

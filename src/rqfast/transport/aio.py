@@ -330,8 +330,6 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
             await ahead.fill(call)
             lease = ahead.take(call)
         if lease is None:
-            # An ack in the background may make the next message of its group ready.
-            await self._outgoing.run(self._outgoing.catch_up())
             claimed: Lease[T] | None = await self._dispatcher.submit_claim(call)
             return claimed
         return lease

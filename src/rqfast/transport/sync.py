@@ -395,9 +395,6 @@ class Transport(Generic[T], metaclass=TransportType):
             lease = self._dispatcher.take_ahead(call)
             if lease is not None:
                 return lease
-            # An ack in the background may make the next message of its group ready.
-            outgoing = self._dispatcher.outgoing
-            outgoing.run(outgoing.catch_up())
         leases = self._dispatcher.claim(call, [] if ack is None else [self._operations.ack(ack)], self._on_lost)
         return leases[0] if leases else None
 

@@ -111,7 +111,8 @@ class WorkerApi:
     def claim(self, claim: Claim, *, waits: bool, is_ahead: bool = False) -> ClaimFuture:
         """Run a claim. With `waits`, it waits for a message until `end_wait`."""
         claim.wait_until, claim.deadline = math.inf if waits else 0.0, math.inf
-        claim.is_ahead = is_ahead
+        # A worker claims again anyway, and must not wait for a producer that shares its connection.
+        claim.is_ahead, claim.may_overtake = is_ahead, True
         return self._dispatcher.submit_claim(claim)
 
     def ack_all(self, leases: list[Lease[Any]]) -> Future[list[BaseException | None]]:

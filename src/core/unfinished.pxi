@@ -1,0 +1,54 @@
+# Unfinished: which groups have calls that a claim could overtake.
+
+
+@cython.final
+cdef class Unfinished:
+    """The calls of a connection that had no result at one moment. Claims do not count, because they free no message."""
+
+    # The number of the first call: of each group, of all, and of the admin operations, which may concern any group.
+    cdef dict first_of_group
+    cdef long long first
+    cdef long long first_admin
+
+    def __init__(self, list calls not None):
+        cdef Operation call
+        self.first_of_group = {}
+        self.first = self.first_admin = LLONG_MAX
+        for call in calls:
+            if call.kind == IS_CLAIM:
+                call = (<Claim>call).ack
+            if call is None or call._awaited()._is_abandoned():
+                continue
+            if call.kind == IS_ADMIN:
+                self.first_admin = min(self.first_admin, call.made)
+            elif call.kind == IS_TRANSACTION:
+                for group in (<Transaction>call).groups:
+                    self._add(group, call.made)
+            else:
+                self._add(_group_of(call), call.made)
+
+    cdef int _add(self, str group, long long made) except -1:
+        found = self.first_of_group.get(group)
+        if found is None or made < <long long>found:
+            self.first_of_group[group] = made
+        self.first = min(self.first, made)
+        return 0
+
+    def hold(self, Claim claim not None):
+        """Return whether a claim that found nothing must be sent again, behind earlier calls. That happens only once."""
+        if claim.may_overtake or claim.is_held:
+            return False
+        claim.is_held = self._precede(claim)
+        return claim.is_held
+
+    cdef bint _precede(self, Claim claim) except -1:
+        # True if a call for one of the claim's groups was made before it.
+        if self.first_admin < claim.made:
+            return True
+        if claim.group_filter is None or self.first > claim.made:
+            return self.first < claim.made
+        groups = orjson.loads(claim.group_filter[1])
+        if not claim._names_groups():
+            low, high = groups
+            groups = [group for group in self.first_of_group if low <= group < high]
+        return any([self.first_of_group.get(group, LLONG_MAX) < claim.made for group in groups])
