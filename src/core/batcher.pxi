@@ -748,11 +748,17 @@ cdef class Batcher:
                 found.add(call)
         return self._remove(found)
 
-    def limit_deadlines(self, double deadline):
-        """Let no waiting operation have a later deadline, except those of streams."""
+    def reject_late(self, double now, error):
+        """Fail the waiting operations whose deadline has passed. No signal can interrupt this and lose one."""
+        cdef Operation call
+        for call in self.expire(now):
+            call._awaited()._fail(_copy(error))
+
+    def set_deadlines(self, double deadline):
+        """Give a deadline to the waiting operations without one, except those of streams."""
         cdef Operation call
         for call in self._waiting_calls():
-            if call.stream is None and not 0 < call.deadline < deadline:
+            if call.stream is None and not 0 < call.deadline < INFINITY:
                 call.deadline = deadline
 
     cdef int _remove_refused(self) except -1:

@@ -163,6 +163,18 @@ class DiskError(Unavailable, StatementError):
         self.statement = statement
 
 
+class Locked(Unavailable):
+    """The file is locked. Internal: calls that have time left are sent again, and the others raise `Unavailable`.
+
+    Attributes:
+        since: the monotonic time since which no batch got the lock.
+    """
+
+    def __init__(self, message: str, since: float) -> None:
+        super().__init__(message)
+        self.since: float = since
+
+
 class Undecided(OutcomeUnknown):
     """A hub did not answer, and the file is locked. Internal: sending the batch again finds out what happened."""
 

@@ -168,6 +168,38 @@ def test_plain_calls_behind_waiting_messages_outlast_a_short_outage(site, connec
     assert calls[-1].result() is not None and site.count() == backlog + 5
 
 
+@pytest.mark.slow
+@pytest.mark.not_on("hub on file", "dev server", "one node", reason="only a connection to a file waits for its lock")
+@pytest.mark.parametrize("name", ["publish", "ack", "claim", "flush"])
+def test_calls_that_share_the_wait_for_a_lock_keep_their_own_timeouts(site, connect, name):
+    first, early, late = connect(callers=3, timeout=3)
+    first.publish_many([("acked", 1), ("claimed", 1)])
+    arguments = {"publish": ("early", 1), "ack": (first.claim(visibility=600),)}.get(name, ())
+    with site.outage():
+        blocking = first.start("publish", "first", 1)
+        time.sleep(0.2)
+        early.publish_soon("background", 1)
+        timing_out = early.start(name, *arguments)
+        time.sleep(2.3)
+        waiting = late.start("publish", "late", 1)
+        assert [type(call.exception(60)) for call in (blocking, timing_out)] == [Unavailable] * 2
+    waiting.result(60)
+    assert (site.events("first"), site.events("early"), site.events("late")) == ([], [], [1])
+
+
+@pytest.mark.slow
+def test_a_claim_ahead_times_out_before_a_later_call(site, connect):
+    claimer, producer = connect(callers=2, timeout=3, claim_ahead=4)
+    producer.publish("g", 1)
+    with site.outage():
+        claim = claimer.start("claim")
+        time.sleep(2.5)
+        later = producer.start("publish", "late", 1)
+        assert isinstance(claim.exception(60), AWAY)
+    later.result(60)
+    assert site.events("late") == [1]
+
+
 def test_each_caller_gets_the_error_of_its_own_messages(site, connect):
     site.refuse_poison()
     first, second, third = connect(callers=3)

@@ -423,7 +423,7 @@ class Dispatcher:
 
     async def _run_batch(self, lane: int, batch: Batch) -> None:
         """Send a batch and give its operations their results."""
-        must_pause = False
+        must_pause, began = False, time.monotonic()
         try:
             self._add_upkeep(batch)
             reply = await self._send_until_decided(lane, batch)
@@ -436,12 +436,9 @@ class Dispatcher:
                     summary = self._backend.resolve(batch, reply)
                 self._after_commit(batch, summary)
         except Unavailable as error:
-            if self._batcher.make_room(batch, error):
-                return
-            self._deadlines.failed_at = time.monotonic()
-            self.outgoing.keep_waiting(self._batcher, batch, error, error)
-            if must_pause := batch.has_callers:
-                self._batcher.put_back(batch)
+            if not self._batcher.make_room(batch, error):
+                self._deadlines.failed_at = time.monotonic()
+                must_pause = self.outgoing.on_unavailable(self._batcher, batch, error, began)
         except RqfastError as error:
             self.outgoing.on_progress()
             if not self._batcher.separate(batch, error):
@@ -601,7 +598,7 @@ class Dispatcher:
         if not claim.call_deadline and 0 < claim.deadline < math.inf:
             claim.call_deadline = claim.deadline
         elif not claim.call_deadline:
-            claim.call_deadline = max(time.monotonic(), claim.wait_until) + self.timeout
+            claim.call_deadline = max(time.monotonic(), claim.wait_until) + self.outgoing.timeout
         until: float = claim.call_deadline
         return until
 
@@ -615,6 +612,9 @@ class Dispatcher:
         self._take_back_unstarted()
         if self.timeout < math.inf:
             self._deadlines.expire(time.monotonic())
+        else:
+            # In a file, they count only if a batch gets no result.
+            self._batcher.set_deadlines(time.monotonic() + self.outgoing.timeout)
         if self._streams.active:
             self.outgoing.update()
         if self._in_flight or self._batcher.waiting():

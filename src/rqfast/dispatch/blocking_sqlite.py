@@ -60,7 +60,6 @@ class BlockingSqliteDispatcher:
     holds the write lock takes calls from it, and uses the batcher and the connection.
     """
 
-    timeout = math.inf
     is_replicated = False
     prepare_statement = staticmethod(for_sqlite)
     new_slot = ResultSlot
@@ -69,6 +68,8 @@ class BlockingSqliteDispatcher:
         self._database = database
         self._policy = PollPolicy(options.max_poll)
         self._options = options
+        # The deadline of a call counts only if a batch gets no result.
+        self.timeout: float = database.busy_timeout
         self.key: Hashable = database.key
         self.name: str = f"{database.path} queue={database.queue!r}"
         self.statements: Statements = database.statements
@@ -94,6 +95,8 @@ class BlockingSqliteDispatcher:
         self._runner = DeliveryThread(self._run_waiting)
         # A `publish_many` runs the batches itself. Two threads would only take turns at Python's lock, which is slower.
         self._caller_runs_until = 0.0
+        # Until then, callers do not try a locked file again. So those that have timed out get past the write lock.
+        self._retry_at = 0.0
         self._sleeping = SleepingClaims()
         self._claim_ahead = BlockingClaimAhead(self, self._options.claim_ahead, self._runner.want)
 
@@ -202,11 +205,13 @@ class BlockingSqliteDispatcher:
         """Return the result in `slot`. Run the waiting calls here, unless another thread does."""
 
         def run_unless_done() -> None:
-            if not slot.done():
+            if not slot.done() and self._retry_at <= time.monotonic():
                 self._run_batch()
 
         try:
             while not slot.done():
+                if self._retry_at:
+                    time.sleep(max(0.0, self._retry_at - time.monotonic()))
                 self._write_lock.run(run_unless_done)
             self._after_own_batch()
         except BaseException:
@@ -222,18 +227,12 @@ class BlockingSqliteDispatcher:
         if batch is None:
             return
         batch.cleanup_priority, self._cleanup_priority = self._cleanup_priority, None
-        batch.since = min(time.monotonic(), self.outgoing.stalled_since)
+        began, self._retry_at = time.monotonic(), 0.0
+        batch.since = min(began, self.outgoing.stalled_since)
         try:
             reply = self._database.run(batch)
         except Unavailable as error:
-            if self._batcher.make_room(batch, error):
-                return
-            self.outgoing.keep_waiting(self._batcher, batch, error, error)
-            if batch.has_callers:
-                self._batcher.put_back(batch)
-            self._batcher.finish(batch)
-            if not self._batcher.waiting():
-                self.outgoing.on_progress()
+            self._on_unavailable(batch, error, began)
             return
         except RqfastError as error:
             self.outgoing.on_progress()
@@ -243,6 +242,22 @@ class BlockingSqliteDispatcher:
             return
         self._database.resolve(batch, reply)
         self._after_commit(batch)
+
+    def _on_unavailable(self, batch: Batch, error: Unavailable, began: float) -> None:
+        if self._batcher.make_room(batch, error):
+            return
+        has_unclaims = bool(batch.given_back())
+        self._batcher.take_in(self._arrived)
+        must_pause = self.outgoing.on_unavailable(self._batcher, batch, error, began)
+        self._batcher.finish(batch)
+        if not self._batcher.waiting():
+            self.outgoing.on_progress()
+        if must_pause:
+            self._retry_at = time.monotonic() + RETRY_DELAY
+        if must_pause and has_unclaims:
+            # No caller sends them again.
+            with suppress(RuntimeError):
+                self._runner.want()
 
     def _recover(self) -> None:
         """Finish an interrupted batch. If it was not applied, put it back at the front of the queue."""
@@ -309,6 +324,7 @@ class BlockingSqliteDispatcher:
     def _claim_until(self, call: Claim, others: Sequence[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
         acked = is_held = False
         may_be_early = self._is_waited_for()
+        call.deadline = time.monotonic() + self.timeout
         while True:
             self._run_timers(self._is_timer_due)
             seen = self._sleeping.notifications
@@ -339,6 +355,7 @@ class BlockingSqliteDispatcher:
             left = call.wait_until - time.monotonic()
             if left > 0 or self._is_timer_due:
                 self._sleep(max(0.0, min(left, self._policy.rest(self.now()))), seen)
+                call.deadline = time.monotonic() + self.timeout
             elif may_be_early:
                 # Try once more. The earlier calls for its groups have ended by now, or it is sent behind them.
                 may_be_early, is_held = False, self._write_lock.run(partial(self._hold, call))
@@ -393,7 +410,9 @@ class BlockingSqliteDispatcher:
     def _claim_once(self, call: Claim, acks: Sequence[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
         slot, others = ResultSlot(), ResultSlot()
         call.future = slot
-        collect_results(others, list(acks), self.timeout)
+        collect_results(others, list(acks), call.deadline)
+        if call.ack is not None:
+            call.ack.deadline = call.deadline
         outcomes: Sequence[Any] = ()
         try:
             self.start([*acks, call])

@@ -9,6 +9,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from copy import copy
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
 
@@ -143,7 +144,7 @@ class ClaimAhead:
         self._size = size
         self._held = HeldLeases(self._unclaim_soon, statements)
         # None stands for a refill that is about to start.
-        self._refills: dict[Arguments, asyncio.Task[None] | None] = {}
+        self._refills: dict[Arguments, asyncio.Task[RqfastError | None] | None] = {}
         self._to_unclaim: deque[Lease[Any]] = deque()
         self._unclaimed: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -160,6 +161,7 @@ class ClaimAhead:
 
     async def fill(self, like: Claim) -> None:
         """Claim leases unless some wait. Cancelling this does not cancel the claim, which serves others too."""
+        until = self._dispatcher.set_call_deadline(like)
         self._start_unclaims()
         if self._unclaimed is not None and not self._unclaimed.done():
             # Until then, a claim would not find these groups.
@@ -167,24 +169,29 @@ class ClaimAhead:
             await asyncio.wait((self._unclaimed,), timeout=None if timeout == math.inf else timeout)
         arguments = _arguments(like)
         if not self._held.count(arguments):
-            await asyncio.wait((self._refill(arguments),))
+            refill = self._refill(arguments)
+            await asyncio.wait((refill,))
+            # A caller that has time left claims by itself.
+            if not refill.cancelled() and (error := refill.result()) is not None and until <= time.monotonic():
+                raise copy(error)
 
-    def _refill(self, arguments: Arguments) -> asyncio.Task[None]:
+    def _refill(self, arguments: Arguments) -> asyncio.Task[RqfastError | None]:
         task = self._refills.get(arguments) or asyncio.ensure_future(self._claim(arguments))
         self._refills[arguments] = task
         return task
 
-    async def _claim(self, arguments: Arguments) -> None:
+    async def _claim(self, arguments: Arguments) -> RqfastError | None:
+        failure = None
         try:
             if room := self._size - self._held.count(arguments):
                 self._held.add(arguments, await self._dispatcher.submit_claim(_new_claim(arguments, room)))
-        except RqfastError:
-            # The caller then claims by itself, and gets the same error.
-            pass
+        except RqfastError as error:
+            failure = copy(error)
         finally:
             del self._refills[arguments]
         if self._timer is None:
             self._check()
+        return failure
 
     def _check(self) -> None:
         self._held.return_stale()

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeAlias
 
 from .._core import Batch, Batcher, DeferredResult, Failures, Operation, Publish, Stream, Streams, calls_made
-from ..errors import Closed, OutcomeUnknown, RqfastError, Unavailable
+from ..errors import Closed, Locked, OutcomeUnknown, RqfastError, Unavailable
 from ..options import TransportOptions
 from ..text import count
 
@@ -147,17 +147,41 @@ class Outgoing:
             error: the error for the calls of the batch.
             unavailable: the error for calls that were not sent.
         """
-        now = time.monotonic()
-        self.stalled_since = min(self.stalled_since, batch.since)
-        if now - self.stalled_since >= self.timeout:
-            self.on_outage(unavailable)
+        self._on_no_result(batch, unavailable)
         batch.reject_impatient(error)
         # The batch may be repeated for hours. The calls behind it must not wait for that.
-        # But each gets its whole timeout, because the batch may have waited only briefly.
-        for call in batcher.expire(now, now + self.timeout, self.stalled_since + self.timeout):
-            call.reject_caller(copy(unavailable))
-        if batch.has_callers:
-            batcher.limit_deadlines(now + self.timeout)
+        self._reject_late(batcher, self.stalled_since, unavailable)
+
+    def on_unavailable(self, batcher: Batcher, batch: Batch, error: Unavailable, began: float) -> bool:
+        """Put back or fail the calls of a batch that was not applied. Return whether the next one needs a pause."""
+        if isinstance(error, Locked):
+            self._wait_for_lock(batcher, batch, error, began)
+            return batcher.waiting() > 0
+        self.keep_waiting(batcher, batch, error, error)
+        if has_callers := batch.has_callers:
+            batcher.put_back(batch)
+        return has_callers
+
+    def _wait_for_lock(self, batcher: Batcher, batch: Batch, locked: Locked, began: float) -> None:
+        """Put back a batch that has met a locked file since `began`. Fail the calls whose own time is over."""
+        error = Unavailable(str(locked))
+        self._on_no_result(batch, error)
+        batcher.set_deadlines(time.monotonic() + self.timeout)
+        batcher.put_back(batch)
+        batcher.set_deadlines(began + self.timeout)
+        self._reject_late(batcher, locked.since, error)
+
+    def _on_no_result(self, batch: Batch, error: Unavailable) -> None:
+        self.stalled_since = min(self.stalled_since, batch.since)
+        if time.monotonic() - self.stalled_since >= self.timeout:
+            self.on_outage(error)
+
+    def _reject_late(self, batcher: Batcher, stalled_since: float, error: Unavailable) -> None:
+        now = time.monotonic()
+        batcher.set_deadlines(now + self.timeout)
+        # The time that a call has waited behind batches that succeeded does not count.
+        if now - stalled_since >= self.timeout:
+            batcher.reject_late(now, error)
 
     # -- waiting ----------------------------------------------------------------------------------------------
 

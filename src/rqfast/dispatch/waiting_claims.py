@@ -160,7 +160,7 @@ class WaitingClaims:
 
     def _send(self, claim: Claim, now: float) -> None:
         claim.has_polled = False
-        claim.deadline = min(now + self._dispatcher.timeout, claim.call_deadline)
+        claim.deadline = min(now + self._dispatcher.outgoing.timeout, claim.call_deadline)
         self._dispatcher.start(claim)
 
     def on_notified(self) -> None:

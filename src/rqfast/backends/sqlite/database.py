@@ -7,6 +7,7 @@ it under a lock, and `SqliteBackend` from a single thread.
 from __future__ import annotations
 
 import logging
+import math
 import os
 import sqlite3
 import time
@@ -26,6 +27,7 @@ from ...errors import (
     Closed,
     ConfigError,
     DuplicateMessage,
+    Locked,
     NoResults,
     QueueMissing,
     RqfastError,
@@ -64,8 +66,8 @@ log: logging.Logger = logging.getLogger("rqfast")
 SYNCHRONOUS = ("OFF", "NORMAL", "FULL", "EXTRA")
 # The bytes of messages in one transaction. It needs up to 25 times as much memory, if Python stores text with emoji.
 MAX_BATCH_SIZE = 2 << 20
-# How long a batch of streams waits for a lock at once, in seconds. It is sent again, and Ctrl-C cannot end the wait.
-STREAM_BUSY_TIMEOUT = 0.1
+# How long a repeated batch or one of streams waits for a lock at once, in seconds. Ctrl-C cannot end the wait.
+SHORT_BUSY_TIMEOUT = 0.1
 # The same for the upkeep. The next batch tries it again.
 UPKEEP_BUSY_TIMEOUT = 0.05
 # SQLite cuts a larger write-ahead log to this size when it starts again at its beginning.
@@ -150,6 +152,7 @@ class SqliteDatabase:
         # The log ends with a whole transaction, so it gets a little longer than SQLite's limit.
         self._shrinker = Shrinker(path, _checkpoint_pages(synchronous) * 5000)
         self._has_freed = False
+        self._locked_since = math.inf
         self._finalizer = weakref.finalize(self, _drop, self._files, self._shrinker)
         self._finalizer.atexit = False
         self.closed: bool = False
@@ -318,14 +321,17 @@ class SqliteDatabase:
         """Run a batch as one transaction. Return its reply, for `resolve`.
 
         Raises:
-            Unavailable: the database stayed locked. Nothing was applied.
+            Locked: the database stayed locked. Nothing was applied.
             StatementError, SchemaError: SQLite refused. Nothing was applied.
         """
         self._connection()
         self._keep_up()
         if self.path == ":memory:":
             self._create_other_queues(batch)
-        timeouts = self._lock_timeouts(batch) if batch.stream_calls == batch.rows else None
+        since, self._locked_since = min(batch.since, self._locked_since), math.inf
+        # Calls that have waited already may have little time left.
+        is_short = batch.stream_calls == batch.rows or time.monotonic() - since > SHORT_BUSY_TIMEOUT
+        timeouts = self._lock_timeouts(since, is_short) if is_short else None
         had_line_objects = self._texts.has_line_objects
         for attempt in (1, 2, 3):
             program = batch.single(self._texts, f"{self._lane}s", next(self._singles), self._worker_id) or self.program(
@@ -345,6 +351,9 @@ class SqliteDatabase:
                     # A restore has removed them. The next program creates them again.
                     had_line_objects = False
                     continue
+                if is_busy(error):
+                    self._locked_since = since
+                    raise Locked(str(self.as_error(error, name)), since) from error
                 refusal = "NOT NULL" in str(error)
                 if refusal and name == "guard" and isinstance(program, Program):
                     raise TransactionRefused(self._lost_acks(program)) from None
@@ -355,11 +364,11 @@ class SqliteDatabase:
         self._has_freed = self._has_freed or batch.new_rows < batch.rows
         return self._committed(program, rows)
 
-    def _lock_timeouts(self, batch: Batch) -> tuple[float, float]:
+    def _lock_timeouts(self, since: float, is_short: bool) -> tuple[float, float]:
         """Return how long a batch may still wait for its turn, and for SQLite's lock."""
-        short = min(self.busy_timeout, STREAM_BUSY_TIMEOUT)
-        left = max(short, batch.since + self.busy_timeout - time.monotonic())
-        return left, short if batch.stream_calls == batch.rows else left
+        short = min(self.busy_timeout, SHORT_BUSY_TIMEOUT)
+        left = max(short, since + self.busy_timeout - time.monotonic())
+        return left, short if is_short else left
 
     def _committed(self, program: Program | SingleProgram, rows: list[Any]) -> Reply:
         """Return the reply to a transaction."""
@@ -424,8 +433,9 @@ class SqliteDatabase:
             Undecided: the database does not answer.
         """
         empty = merge(self._texts, [Request(request.lane, request.number)]).statements(self.clock.now())
+        timeouts = None if waiting is None else self._lock_timeouts(waiting.since, waiting.stream_calls == waiting.rows)
         try:
-            self._transaction(empty, timeouts=None if waiting is None else self._lock_timeouts(waiting))
+            self._transaction(empty, timeouts=timeouts)
             return None
         except sqlite3.IntegrityError:
             # An earlier call of this method may have taken the number.
