@@ -12,7 +12,7 @@ from rqfast import Message, OutcomeUnknown, PublishIncomplete, RqfastError, Stat
 from tests.cluster import wait_until
 from tests.contract.views import run_async
 from tests.producers.site import TIMEOUT
-from tests.proxy import contains
+from tests.proxy import contains, is_write
 
 AWAY = (Unavailable, OutcomeUnknown)
 on_servers = pytest.mark.not_on("embedded", "hub on file", reason="a file has no network")
@@ -198,6 +198,19 @@ def test_a_claim_ahead_times_out_before_a_later_call(site, connect):
         assert isinstance(claim.exception(60), AWAY)
     later.result(60)
     assert site.events("late") == [1]
+
+
+@on_servers
+@pytest.mark.slow
+@pytest.mark.parametrize("ahead", [1, 4])
+def test_a_claim_whose_ack_is_committed_is_not_unavailable(site, connect, ahead):
+    queue = connect(timeout=2, claim_ahead=ahead)
+    queue.publish("g", 1)
+    claim = queue.start("claim", ack=queue.claim(), wait=60)
+    wait_until("the ack", lambda: site.count() == 0)
+    site.proxy.let_pass(lambda exchange: not is_write(exchange), count=5).wait(5)
+    with site.outage():
+        assert claim.result(60) is None
 
 
 def test_each_caller_gets_the_error_of_its_own_messages(site, connect):

@@ -21,7 +21,7 @@ from ..dispatch.async_dispatcher import Dispatcher
 from ..dispatch.outgoing import with_notes
 from ..dispatch.publish_many import RowFeed, publish_rows_async, start_rows
 from ..dispatch.publish_soon_async import TaskOutgoing
-from ..errors import LeaseLost, RqfastError
+from ..errors import LeaseLost, RqfastError, Unavailable
 from ..inbox.publish import PreparedRow
 from ..inbox.table import Address, Inbox
 from ..messages import (
@@ -325,13 +325,15 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         if acked is not None:
             await acked
         ahead = self._dispatcher.claim_ahead
-        lease = ahead.take(call)
-        if lease is None:
-            await ahead.fill(call)
-            lease = ahead.take(call)
-        if lease is None:
-            claimed: Lease[T] | None = await self._dispatcher.submit_claim(call)
-            return claimed
+        lease: Lease[T] | None = ahead.take(call)
+        try:
+            if lease is None:
+                await ahead.fill(call)
+                lease = ahead.take(call) or await self._dispatcher.submit_claim(call)
+        except Unavailable:
+            # `Unavailable` promises that nothing was applied.
+            if acked is None or self._options.ack_soon:
+                raise
         return lease
 
     def claim_many(

@@ -14,14 +14,14 @@ from types import TracebackType
 from typing import Any, Generic, Literal, Self, overload
 
 from .. import validation
-from .._core import Lease, Operation, ResultSlot, Settlement, Transaction, collect_results
+from .._core import Claim, Lease, Operation, ResultSlot, Settlement, Transaction, collect_results
 from ..backends.base import Query
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
 from ..dispatch.outgoing import with_notes
 from ..dispatch.publish_many import RowFeed, publish_rows
 from ..dispatch.publish_soon import ThreadOutgoing
-from ..errors import LeaseLost, RqfastError
+from ..errors import LeaseLost, RqfastError, Unavailable
 from ..inbox.table import Address, Inbox
 from ..messages import (
     DeadLetter,
@@ -389,14 +389,20 @@ class Transport(Generic[T], metaclass=TransportType):
         """
         call = self._operations.claim(worker_id, visibility, 1, min_priority, wait, group_id, prefix)
         if self._options.claim_ahead > 1 and group_id is None:
-            if ack is not None:
-                self.ack(ack)
-                ack = None
-            lease = self._dispatcher.take_ahead(call)
-            if lease is not None:
-                return lease
+            return self._claim_ahead(call, ack)
         leases = self._dispatcher.claim(call, [] if ack is None else [self._operations.ack(ack)], self._on_lost)
         return leases[0] if leases else None
+
+    def _claim_ahead(self, call: Claim, ack: Lease[Any] | None) -> Lease[T] | None:
+        if ack is not None:
+            self.ack(ack)
+        try:
+            return self._dispatcher.take_ahead(call) or next(iter(self._dispatcher.claim(call, [], None)), None)
+        except Unavailable:
+            # `Unavailable` promises that nothing was applied.
+            if ack is None or self._options.ack_soon:
+                raise
+            return None
 
     def claim_many(
         self,
