@@ -1,5 +1,6 @@
 """A claim follows calls of its connection that have no result yet."""
 
+import asyncio
 import concurrent.futures
 import contextlib
 
@@ -101,6 +102,26 @@ def test_a_claim_of_one_group_follows_all_its_earlier_messages(connect):
         return queue.queue.claim(group_id="g")
 
     assert queue.submit(publish_and_claim).result(60).event == "urgent"
+
+
+@pytest.mark.parametrize("mode", ["tasks"])
+@pytest.mark.parametrize("is_polling", [False, True])
+@pytest.mark.parametrize("name", ["pause", "purge"])
+@FILTERS
+def test_an_operating_call_follows_an_earlier_claim(connect, groups, name, is_polling):
+    queue = connect(timeout=60)
+    queue.publish("eu/1", 1)
+
+    async def claim_and_operate():
+        claim = queue.queue.claim(**groups)
+        if is_polling:
+            await asyncio.sleep(0)
+        await getattr(queue.queue, name)("eu/1")
+        return await claim
+
+    lease = queue.submit(claim_and_operate).result(60)
+    assert lease.event == 1
+    queue.ack(lease)
 
 
 @pytest.mark.slow

@@ -167,6 +167,12 @@ class Dispatcher:
         self.start(operation if transaction is None else transaction)
         return future
 
+    def operate(self, operation: Operation[R]) -> CallFuture[R]:
+        """Run an operating call of the user, such as `purge`, after the claims that were made before it."""
+        self.check_loop()
+        self.waiting_claims.send_new()
+        return self.submit(operation)
+
     def _launch(self, operation: Operation) -> None:
         self.start(operation)
 

@@ -79,6 +79,17 @@ class WaitingClaims:
         else:
             self._add(claim)
 
+    def send_new(self) -> None:
+        """Send the claims that have no result of a poll yet. The next call could take their messages away."""
+        now = time.monotonic()
+        for claims in (self._polled, self._claims):
+            waiting, claims[:] = claims.copy(), []
+            for claim in waiting:
+                if claim.has_polled or claim.may_overtake:
+                    claims.append(claim)
+                else:
+                    self._send(claim, now)
+
     def end_wait(self, claim: Claim) -> None:
         """Let a claim return nothing instead of waiting. If it was sent, it still gets what it finds."""
         claim.wait_until = ENDED
@@ -207,8 +218,9 @@ class WaitingClaims:
                 self._add(self._claims.pop())
 
     async def _poll(self) -> None:
-        polled = self._polled = [claim for claim in self._claims if not claim.is_abandoned]
-        self._claims = []
+        polled = [claim for claim in self._claims if not claim.is_abandoned]
+        # `send_new` may take some out of the copy.
+        self._polled, self._claims = polled.copy(), []
         if not polled:
             return
         began = time.monotonic()
@@ -224,10 +236,10 @@ class WaitingClaims:
                 await self._dispatcher.timers.run(at_once=found[filters[0]][1] != 0)
                 found = await self._find_work(filters)
         except BaseException:
-            self._claims = polled + self._claims
+            self._claims = self._polled + self._claims
             raise
         finally:
-            self._polled = []
+            polled, self._polled = self._polled, []
         next_ready = min((ready for _, ready in found.values() if ready is not None), default=None)
         has_work = {one for one, (is_work, _) in found.items() if is_work}
         self._policy.polled(bool(has_work), next_ready)

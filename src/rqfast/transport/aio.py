@@ -506,39 +506,39 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
 
     def delete(self, seq: int) -> CallFuture[bool]:
         """See `Transport.delete`."""
-        return self._dispatcher.submit(self._admin.delete(seq))
+        return self._dispatcher.operate(self._admin.delete(seq))
 
     def cancel(self, key: str) -> CallFuture[int]:
         """See `Transport.cancel`."""
-        return self._dispatcher.submit(self._admin.cancel(key))
+        return self._dispatcher.operate(self._admin.cancel(key))
 
     def move_to_dead_letters(self, seq: int) -> CallFuture[bool]:
         """See `Transport.move_to_dead_letters`."""
-        return self._dispatcher.submit(self._admin.dead_letter(seq))
+        return self._dispatcher.operate(self._admin.dead_letter(seq))
 
     def release(self, group_id: str | list[str]) -> CallFuture[bool]:
         """See `Transport.release`."""
-        return self._dispatcher.submit(self._admin.release(group_id))
+        return self._dispatcher.operate(self._admin.release(group_id))
 
     def pause(self, group_id: str | list[str] | None = None) -> CallFuture[None]:
         """See `Transport.pause`."""
-        return self._dispatcher.submit(self._admin.pause(group_id))
+        return self._dispatcher.operate(self._admin.pause(group_id))
 
     def resume(self, group_id: str | list[str] | None = None) -> CallFuture[None]:
         """See `Transport.resume`."""
-        return self._dispatcher.submit(self._admin.pause(group_id, "resume"))
+        return self._dispatcher.operate(self._admin.pause(group_id, "resume"))
 
     def purge(
         self, group_id: str | None = None, *, everything: bool = False, history: bool = False, up_to: int | None = None
     ) -> CallFuture[int]:
         """See `Transport.purge`."""
-        return self._dispatcher.submit(self._admin.purge(group_id, everything, history, up_to))
+        return self._dispatcher.operate(self._admin.purge(group_id, everything, history, up_to))
 
     def limit(
         self, prefix: str, running: int | None = None, *, rate: tuple[int, Duration] | None = None
     ) -> CallFuture[None]:
         """See `Transport.limit`."""
-        return self._dispatcher.submit(self._admin.limit(prefix, running, rate))
+        return self._dispatcher.operate(self._admin.limit(prefix, running, rate))
 
     def limits(self) -> CallFuture[list[Limit]]:
         """See `Transport.limits`."""
@@ -546,7 +546,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
 
     def keep_history(self, keep: Duration | None) -> CallFuture[None]:
         """See `Transport.keep_history`."""
-        return self._dispatcher.submit(self._admin.keep_history(keep))
+        return self._dispatcher.operate(self._admin.keep_history(keep))
 
     def history(
         self, group_id: str | None = None, *, limit: int = 100, before: FoundMessage[Any] | None = None
@@ -566,7 +566,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
     ) -> CallFuture[None]:
         """See `Transport.schedule`."""
         run = self._operations.publish(group_id, event)
-        return self._dispatcher.submit(self._admin.schedule(name, Rule.of(when, tz, catch_up), run))
+        return self._dispatcher.operate(self._admin.schedule(name, Rule.of(when, tz, catch_up), run))
 
     def schedules(self) -> CallFuture[list[ScheduleInfo]]:
         """See `Transport.schedules`."""
@@ -574,19 +574,19 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
 
     def unschedule(self, name: str) -> CallFuture[bool]:
         """See `Transport.unschedule`."""
-        return self._dispatcher.submit(self._admin.change_schedule("unschedule", name))
+        return self._dispatcher.operate(self._admin.change_schedule("unschedule", name))
 
     def pause_schedule(self, name: str) -> CallFuture[bool]:
         """See `Transport.pause_schedule`."""
-        return self._dispatcher.submit(self._admin.change_schedule("pause_schedule", name))
+        return self._dispatcher.operate(self._admin.change_schedule("pause_schedule", name))
 
     def resume_schedule(self, name: str) -> CallFuture[bool]:
         """See `Transport.resume_schedule`."""
-        return self._dispatcher.submit(self._admin.change_schedule("resume_schedule", name))
+        return self._dispatcher.operate(self._admin.change_schedule("resume_schedule", name))
 
     def run_schedule(self, name: str) -> CallFuture[bool]:
         """See `Transport.run_schedule`."""
-        return self._dispatcher.submit(self._admin.run_schedule(name))
+        return self._dispatcher.operate(self._admin.run_schedule(name))
 
     def imports(self) -> CallFuture[list[ImportInfo]]:
         """See `Transport.imports`."""
@@ -594,7 +594,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
 
     def forget_import(self, name: str) -> CallFuture[bool]:
         """See `Transport.forget_import`."""
-        return self._dispatcher.submit(self._admin.forget_import(name))
+        return self._dispatcher.operate(self._admin.forget_import(name))
 
     def workers(self) -> CallFuture[list[WorkerInfo]]:
         """See `Transport.workers`."""
@@ -617,11 +617,11 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         self, group_id: str | None = None, *, seqs: Iterable[int] | None = None, limit: int | None = None
     ) -> CallFuture[int]:
         """See `Transport.redrive`."""
-        return self._dispatcher.submit(self._admin.redrive(group_id, seqs, limit))
+        return self._dispatcher.operate(self._admin.redrive(group_id, seqs, limit))
 
     def drop_dead_letters(self, seqs: Iterable[int]) -> CallFuture[int]:
         """See `Transport.drop_dead_letters`."""
-        return self._dispatcher.submit(self._admin.drop_dead_letters(seqs))
+        return self._dispatcher.operate(self._admin.drop_dead_letters(seqs))
 
     # -- opening and closing ------------------------------------------------------------------------------
 
