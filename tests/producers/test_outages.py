@@ -188,6 +188,21 @@ def test_calls_that_share_the_wait_for_a_lock_keep_their_own_timeouts(site, conn
 
 
 @pytest.mark.slow
+@pytest.mark.not_on("hub on file", "dev server", "one node", reason="only a connection to a file waits for its lock")
+def test_a_call_times_out_while_close_waits_for_a_lock(site, connect):
+    closer, producer = connect(callers=2, timeout=3)
+    with site.outage():
+        closer.publish_soon("background", 1)
+        time.sleep(0.3)
+        publish = producer.start("publish", "g", 1)
+        time.sleep(2.3)
+        closing = closer.start("close")
+        assert isinstance(publish.exception(60), Unavailable)
+    closing.result(60)
+    assert (site.events("g"), site.events("background")) == ([], [1])
+
+
+@pytest.mark.slow
 def test_a_claim_ahead_times_out_before_a_later_call(site, connect):
     claimer, producer = connect(callers=2, timeout=3, claim_ahead=4)
     producer.publish("g", 1)

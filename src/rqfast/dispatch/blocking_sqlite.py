@@ -485,7 +485,7 @@ class BlockingSqliteDispatcher:
         self.stir()
         try:
             with self.outgoing.closing(self.send_rows):
-                self._write_lock.run(self._finish)
+                self._finish()
         finally:
             self._runner.stop()
         notify.unsubscribe(self.key, self.stir)
@@ -503,8 +503,13 @@ class BlockingSqliteDispatcher:
 
     def _finish(self) -> None:
         try:
-            while not self._database.closed and self._is_waited_for():
-                self._run_batch()
+            while self._write_lock.run(self._run_last_batch):
                 self._pause_if_stalled()
         finally:
-            self._database.close()
+            self._write_lock.run(self._database.close)
+
+    def _run_last_batch(self) -> bool:
+        """Return whether calls were left. Their callers need the lock between two batches to see their results."""
+        if has_calls := not self._database.closed and self._is_waited_for():
+            self._run_batch()
+        return has_calls
