@@ -240,6 +240,16 @@ def test_each_caller_gets_the_error_of_its_own_messages(site, connect):
         caller.flush()
 
 
+def test_the_error_of_a_flush_says_that_other_messages_may_be_stored(site, connect):
+    site.refuse_poison()
+    queue = connect()
+    queue.wait_for(queue.publish_soon("a", 1))
+    queue.publish_soon("b", "poison")
+    with pytest.raises(StatementError, match="repeat only those that failed"):
+        queue.flush()
+    assert site.events("a") == [1]
+
+
 def test_each_caller_gets_the_error_of_its_own_acks(site, connect):
     first, second = connect(callers=2, ack_soon=True)
     first.publish("g", 1)

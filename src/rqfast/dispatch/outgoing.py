@@ -270,6 +270,8 @@ class Outgoing:
             )
         error.__cause__ = first
         error.add_note(f"{most.count} of {most.started} calls in the background failed; this is the first failure")
+        if most.count < most.started:
+            error.add_note("the other calls may have taken effect, so repeat only those that failed")
         return error
 
     def log_unreported(self) -> None:
