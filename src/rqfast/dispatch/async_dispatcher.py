@@ -618,8 +618,8 @@ class Dispatcher:
         self._take_back_unstarted()
         if self.timeout < math.inf:
             self._deadlines.expire(time.monotonic())
-        else:
-            # In a file, they count only if a batch gets no result.
+        elif any(batch.since + EXPIRY_INTERVAL < time.monotonic() for batch, _ in self._in_flight.values()):
+            # In a file, deadlines count only if this slow batch gets no result.
             self._batcher.set_deadlines(time.monotonic() + self.outgoing.timeout)
         if self._streams.active:
             self.outgoing.update()
