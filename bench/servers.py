@@ -113,6 +113,9 @@ class FileServer(Server):
             for path in self.folder.glob("queue.db*"):
                 path.unlink()
 
+    def snapshot(self) -> None:
+        """A file has no snapshots."""
+
     def counters(self) -> Counters:
         """A file counts nothing."""
         return Counters(-1, -1, -1)
