@@ -47,7 +47,7 @@ cdef class Batch:
 
     Attributes:
         since: when the database last made progress for it, on the dispatcher's clock.
-        may_overtake: other calls were waiting or in flight when it was made.
+        first_passed: the number of the first call that its claims pass, because it waits or is in another batch.
     """
 
     cdef readonly int lane
@@ -71,10 +71,11 @@ cdef class Batch:
     cdef readonly ReplySummary outcome
     cdef bint has_dependents
     cdef public double since
-    cdef readonly bint may_overtake
+    cdef readonly long long first_passed
 
     def __init__(self, int lane=0):
         self.lane = lane
+        self.first_passed = LLONG_MAX
         self.acks = []
         self.others = []
         self.publishes = []

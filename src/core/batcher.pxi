@@ -17,7 +17,7 @@ cdef class Batcher:
     some. Then the server handles one request while the callers of the other run. With fewer, a second request costs more.
     A batch ends at `max_rows` rows or `max_size` bytes. After a full disk, `max_rows` is smaller for a few batches.
     An admin operation has its own request, after all earlier operations have ended. Later ones wait for it.
-    A claim that names its groups or is held waits for the earlier operations of its groups.
+    A claim waits for the earlier operations of its groups if it names them, is held, or precedes an admin operation.
     It fails the operations that `streams` refuses, before any of them gets into a batch.
     """
 
@@ -360,7 +360,8 @@ cdef class Batcher:
         if not batch.rows:
             # If no claim can use its turn, the others must not wait for it.
             return self.next_batch(lane) if only_claims else None
-        batch.may_overtake = self._has_waiting() or any(self.in_flight)
+        if batch.claim_sets and (self._has_waiting() or any(self.in_flight)):
+            batch.first_passed = _first_made(self._unfinished_calls(self.blocked))
         self.in_flight[lane] = batch
         return batch
 
@@ -635,9 +636,9 @@ cdef class Batcher:
             at += 1
             if call._is_abandoned():
                 continue
-            if call.is_held or (not call.may_overtake and call._names_groups()):
+            if call.is_held or (not call.may_overtake and (self.barrier or call._names_groups())):
                 if others is None:
-                    others = self._unfinished_calls(self._blocked_before_admin())
+                    others = Unfinished(self._unfinished_calls(self._blocked_before_admin()))
                 if others._precede(call):
                     call.is_held = True
                     kept.append(call)
@@ -656,15 +657,15 @@ cdef class Batcher:
 
     def unfinished_calls(self):
         """Return the operations that wait or are in flight."""
-        return self._unfinished_calls(self.blocked)
+        return Unfinished(self._unfinished_calls(self.blocked))
 
-    cdef Unfinished _unfinished_calls(self, list blocked):
+    cdef list _unfinished_calls(self, list blocked):
         cdef list calls = blocked + self.shared.to_list()
         for queue, batch in zip(self.queues, self.in_flight):
             calls += (<OperationQueue>queue).to_list()
             if batch is not None:
                 calls += batch.calls()
-        return Unfinished(calls)
+        return calls
 
     def finish(self, Batch batch not None):
         """End a batch, whatever its result. Its groups may now change lanes."""

@@ -52,3 +52,13 @@ cdef class Unfinished:
             low, high = groups
             groups = [group for group in self.first_of_group if low <= group < high]
         return any([self.first_of_group.get(group, LLONG_MAX) < claim.made for group in groups])
+
+
+cdef long long _first_made(list calls) except -1:
+    # Like `Unfinished`, but without the groups, so that it is quick enough for each batch.
+    cdef Operation call
+    cdef long long first = LLONG_MAX
+    for call in calls:
+        if call.kind != IS_CLAIM or (<Claim>call).ack is not None:
+            first = min(first, call.made)
+    return first

@@ -124,6 +124,19 @@ def test_an_operating_call_follows_an_earlier_claim(connect, groups, name, is_po
     queue.ack(lease)
 
 
+@pytest.mark.parametrize("mode", ["tasks"])
+def test_a_claim_stands_between_a_backlog_and_a_purge(connect):
+    queue = connect(timeout=60, max_batch=50)
+
+    async def all_at_once():
+        calls = [queue.queue.publish(f"us/{n}", n, delay=600) for n in range(500)]
+        calls += [queue.queue.publish("eu/1", "last"), queue.queue.claim(), queue.queue.purge(everything=True)]
+        return await asyncio.gather(*calls)
+
+    *_, lease, purged = queue.submit(all_at_once).result(60)
+    assert (lease.event, purged) == ("last", 500)
+
+
 @pytest.mark.slow
 def test_a_claim_behind_a_message_times_out_and_the_message_stays(site, connect):
     queue = connect()

@@ -534,7 +534,7 @@ class Dispatcher:
             self._run_in_background(self._refresh_leases(claim, leases))
         if summary.empty_claims:
             again = summary.timer_due and not self.timers.are_ignored
-            self.waiting_claims.on_empty(summary.empty_claims, again=again, may_be_early=batch.may_overtake)
+            self.waiting_claims.on_empty(summary.empty_claims, again=again, first_passed=batch.first_passed)
         if summary.published_priority is not None and summary.published_priority >= 0:
             self.waiting_claims.on_published(summary.published_priority)
         notify.notify_committed(self._backend.key, batch)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import sys
 import time
 from asyncio import Future
@@ -135,16 +136,16 @@ class WaitingClaims:
         elif self._notified is not None and (not claim.has_polled or claim.wait_until < self._sleeping_until):
             self._notified.set()
 
-    def on_empty(self, claims: list[Claim], *, again: bool = False, may_be_early: bool = False) -> None:
+    def on_empty(self, claims: list[Claim], *, again: bool = False, first_passed: float = math.inf) -> None:
         """Answer claims that found nothing, or let them wait again.
 
         Args:
             again: a timer is due, after which there may be work. Poll again for all claims.
-            may_be_early: they may have overtaken other calls. The next poll finds that out.
+            first_passed: see `Batch`. A claim that has passed an earlier call polls again.
         """
         for claim in claims:
             claim.detach_ack()
-            more = again or (may_be_early and not claim.may_overtake) or self._policy.may_find_more(claim)
+            more = again or (first_passed < claim.made and not claim.may_overtake) or self._policy.may_find_more(claim)
             if claim.wait_until == ENDED or (claim.wait_until <= time.monotonic() and not more):
                 claim.resolve(claim.empty())
             else:
