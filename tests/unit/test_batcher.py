@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from rqfast import Lease
 from rqfast._core import (
     ACK,
@@ -143,9 +145,11 @@ def taken(batcher: Batcher, lane: int = 0) -> list[Operation] | None:
     return None if batch is None else batch.calls()
 
 
-def test_an_operating_call_waits_for_all_before_it_and_holds_all_after_it() -> None:
+@pytest.mark.parametrize("is_of_worker", [False, True])
+def test_an_operating_call_waits_for_all_before_it_and_holds_all_after_it(is_of_worker: bool) -> None:
     batcher = Batcher(3, 100, 1000)
     first, ack, asked = publish("a"), settle("b", 1), claim()
+    asked.may_overtake = is_of_worker
     barrier = operate()
     later, claimed = publish("c"), claim()
     for call in (first, ack, asked, barrier, later, claimed):
@@ -154,12 +158,18 @@ def test_an_operating_call_waits_for_all_before_it_and_holds_all_after_it() -> N
     sent = batcher.next_batch(1)
     assert sent is not None and sent.calls() == [first]
     settled = batcher.next_batch(0)
-    assert settled is not None and settled.calls() == [ack, asked]
+    assert settled is not None and settled.calls() == ([ack, asked] if is_of_worker else [ack])
     for lane in range(3):
-        assert not batcher.has_work(lane) and batcher.next_batch(lane) is None
+        assert batcher.has_work(lane) == (lane == 0 and not is_of_worker) and batcher.next_batch(lane) is None
     batcher.finish(settled)
-    assert not batcher.has_work(0) and batcher.next_batch(0) is None
+    assert batcher.has_work(0) == (not is_of_worker) and batcher.next_batch(0) is None
     batcher.finish(sent)
+    if not is_of_worker:
+        # It must see the earlier message, and a second try would come after the purge.
+        held = batcher.next_batch(0)
+        assert held is not None and held.calls() == [asked]
+        assert not batcher.has_work(0) and batcher.next_batch(0) is None
+        batcher.finish(held)
     assert batcher.has_work(0) and not batcher.has_work(1)
     alone = batcher.next_batch(0)
     assert alone is not None and alone.calls() == [barrier] and not alone.claims_only
