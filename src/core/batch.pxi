@@ -204,7 +204,7 @@ cdef class Batch:
         for call in self.calls():
             call._set_deadline(deadline)
 
-    def all_expired(self, double now, double grace=0.0):
+    def all_expired(self, double now, double grace=-INFINITY):
         """Return whether every waiting caller is past its deadline. No message is before `grace`."""
         cdef Operation call
         for call in self.calls():
@@ -270,7 +270,7 @@ cdef class Batch:
         cdef Settlement call
         return [call.lease for call in self.others if call.op == OP_UNCLAIM and call.future is None]
 
-    def expire(self, double now, error, double grace=0.0):
+    def expire(self, double now, error, double grace=-INFINITY):
         """Fail the operations whose deadline has passed, and return whether there were any. See `all_expired`."""
         cdef Operation call
         late = [call for call in self.calls() if call._is_late(now, grace) and not call._is_abandoned()]

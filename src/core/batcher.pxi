@@ -734,7 +734,7 @@ cdef class Batcher:
                 self.finish(batch)
         return found
 
-    def expire(self, double now, double default_deadline=0.0, double grace=0.0):
+    def expire(self, double now, double default_deadline=-INFINITY, double grace=-INFINITY):
         """Remove and return waiting operations whose deadline has passed. They were not applied.
 
         Those without a deadline get `default_deadline`. No message expires before `grace`.
@@ -743,8 +743,7 @@ cdef class Batcher:
         self._remove_refused()
         found = set()
         for call in self._waiting_calls():
-            if default_deadline:
-                call._set_deadline(default_deadline)
+            call._set_deadline(default_deadline)
             if call._is_late(now, grace):
                 found.add(call)
         return self._remove(found)
@@ -759,7 +758,7 @@ cdef class Batcher:
         """Give a deadline to the waiting operations without one, except those of streams."""
         cdef Operation call
         for call in self._waiting_calls():
-            if call.stream is None and not 0 < call.deadline < INFINITY:
+            if call.stream is None and not -INFINITY < call.deadline < INFINITY:
                 call.deadline = deadline
 
     cdef int _remove_refused(self) except -1:

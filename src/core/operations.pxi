@@ -173,7 +173,7 @@ cdef class Operation:
     """What one caller asked for, with its future and its deadline.
 
     `future` is None if nobody waits, as for an unclaim. In a `ResultList`, the result goes to position `pos`.
-    If `deadline` is 0.0, the timeout starts when the clock is next read. A call of a `stream` has none.
+    If `deadline` is -inf, the timeout starts when the clock is next read. A call of a `stream` has none.
     `made` is its number among all operations of the process. `is_sent` is True while it is in a batch.
     """
 
@@ -194,6 +194,7 @@ cdef class Operation:
         global _calls_made
         _calls_made += 1
         self.made = _calls_made
+        self.deadline = -INFINITY
 
     def report_to(self, ResultList many, Py_ssize_t pos):
         """Report to position `pos` of `many`, not to a future."""
@@ -233,7 +234,7 @@ cdef class Operation:
         return self._is_abandoned()
 
     cdef void _set_deadline(self, double deadline):
-        if self.deadline == 0:
+        if self.deadline == -INFINITY:
             self.deadline = deadline
 
     cdef bint _is_abandoned(self) except -1:
@@ -433,7 +434,8 @@ cdef class Claim(Operation):
 
     `deadline` is when the current request times out. The caller waits for a message until `wait_until`, and for the whole
     call until `call_deadline`. `has_polled` is True after a poll has found no message for it. `applied` is True if an earlier
-    request has taken effect: it committed the `ack=`, or claimed leases that ended on the way.
+    request has taken effect: it committed the `ack=`, or claimed leases that ended on the way. With `is_ended`, it must not
+    even poll again.
 
     A worker sets `runs` to take the runs of that many groups. They share `limit`, and each has at most `depth` messages.
 
@@ -454,6 +456,7 @@ cdef class Claim(Operation):
     cdef public double wait_until
     cdef public double call_deadline
     cdef public bint has_polled
+    cdef public bint is_ended
     cdef public bint is_ahead
     cdef public bint applied
     cdef public bint may_overtake
@@ -465,6 +468,7 @@ cdef class Claim(Operation):
 
     def __cinit__(self):
         self.kind = IS_CLAIM
+        self.wait_until = self.call_deadline = -INFINITY
 
     def __init__(self, str worker not None, double visibility, int min_priority, Py_ssize_t limit, bint wants_list,
                  bint run=False, tuple group_filter=None, Py_ssize_t runs=0, Py_ssize_t depth=0):

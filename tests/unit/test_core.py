@@ -679,7 +679,7 @@ def test_calls_that_expire_or_are_drained_come_out_once() -> None:
 def test_a_claim_has_waited_as_long_as_its_ack() -> None:
     call = tied("g", 1)
     assert call.ack is not None
-    call.deadline = call.ack.deadline = 0.0
+    call.deadline = call.ack.deadline = -math.inf
     batcher = added(roomy(), call)
     batcher.expire(100.0, 110.0)
     batch = batcher.next_batch(0)

@@ -5,6 +5,7 @@ One connection writes and one reads. Both belong to one thread. `index` counts t
 
 from __future__ import annotations
 
+import math
 import re
 import sqlite3
 import time
@@ -55,7 +56,7 @@ class Database:
         self._shapes = Shapes()
         self._clock = clock
         self._changes = self._last_insert_id = 0
-        self._deadline = 0.0
+        self._deadline = math.inf
         self._connections: list[sqlite3.Connection] = []
         try:
             self._writer = self._open(path, synchronous)
@@ -118,12 +119,12 @@ class Database:
         try:
             return run()
         finally:
-            self._deadline = 0.0
+            self._deadline = math.inf
             for db in self._connections:
                 db.set_progress_handler(None, 0)
 
     def _is_late(self) -> bool:
-        return self._deadline > 0 and time.monotonic() > self._deadline
+        return time.monotonic() > self._deadline
 
     def _request(self, given: list[Statement], flags: Flags) -> Answer:
         if not flags.strong and all(self._is_read(statement.text) for statement in given):

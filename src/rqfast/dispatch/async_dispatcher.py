@@ -249,7 +249,7 @@ class Dispatcher:
             outcomes = await acks
             failure = first_failure(outcomes, on_lost)
             if failure is not None:
-                claim.wait_until = 0.0
+                claim.wait_until = -math.inf
             try:
                 leases = await claimed
             except LeaseLost as error:
@@ -601,9 +601,9 @@ class Dispatcher:
 
         It is when the claim must be finished. This includes the polls, and leases that must be extended or returned.
         """
-        if not claim.call_deadline and 0 < claim.deadline < math.inf:
+        if claim.call_deadline == -math.inf and math.isfinite(claim.deadline):
             claim.call_deadline = claim.deadline
-        elif not claim.call_deadline:
+        elif claim.call_deadline == -math.inf:
             claim.call_deadline = max(time.monotonic(), claim.wait_until) + self.outgoing.timeout
         until: float = claim.call_deadline
         return until

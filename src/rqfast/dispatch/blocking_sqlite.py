@@ -94,9 +94,9 @@ class BlockingSqliteDispatcher:
         self._write_lock = NonReentrantLock()
         self._runner = DeliveryThread(self._run_waiting)
         # A `publish_many` runs the batches itself. Two threads would only take turns at Python's lock, which is slower.
-        self._caller_runs_until = 0.0
+        self._caller_runs_until = -math.inf
         # Until then, callers do not try a locked file again. So those that have timed out get past the write lock.
-        self._retry_at = 0.0
+        self._retry_at = -math.inf
         self._sleeping = SleepingClaims()
         self._claim_ahead = BlockingClaimAhead(self, self._options.claim_ahead, self._runner.want)
 
@@ -150,7 +150,7 @@ class BlockingSqliteDispatcher:
 
         if step.seconds < math.inf:
             # A locked file would block this thread for longer.
-            self._caller_runs_until = 0.0
+            self._caller_runs_until = -math.inf
             with suppress(RuntimeError):
                 self._runner.want()
             outgoing.sleep(step)
@@ -161,7 +161,7 @@ class BlockingSqliteDispatcher:
                 self._caller_runs_until = math.inf
                 self._write_lock.run(run_unless_over)
             finally:
-                self._caller_runs_until = time.monotonic() + LINGER if self._is_waited_for() else 0.0
+                self._caller_runs_until = time.monotonic() + LINGER if self._is_waited_for() else -math.inf
             self._after_own_batch()
             self._pause_if_stalled()
 
@@ -227,7 +227,7 @@ class BlockingSqliteDispatcher:
         if batch is None:
             return
         batch.cleanup_priority, self._cleanup_priority = self._cleanup_priority, None
-        began, self._retry_at = time.monotonic(), 0.0
+        began, self._retry_at = time.monotonic(), -math.inf
         batch.since = min(began, self.outgoing.stalled_since)
         try:
             reply = self._database.run(batch)

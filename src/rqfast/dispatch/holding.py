@@ -60,7 +60,7 @@ class KnownLimits:
 
     def __init__(self, statements: Statements) -> None:
         self._statements = statements
-        self._next_read = 0.0
+        self._next_read = -math.inf
         self.prefixes: Prefixes = Prefixes()
         self.urgent: Prefixes = Prefixes()
         self.read_at: float = -math.inf

@@ -6,6 +6,8 @@ delay between polls.
 
 from __future__ import annotations
 
+import math
+
 from .._core import Claim
 
 FIRST_PAUSE = 0.01
@@ -20,7 +22,7 @@ class PollPolicy:
         self._marked_priority = -1
         self._pause = FIRST_PAUSE
         self._next_ready: float | None = None
-        self._last_cleanup = -1e9
+        self._last_cleanup = -math.inf
 
     def claims_at_once(self, min_priority: int) -> bool:
         """Return True if a claim can be sent without polling first."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Callable, Iterable
 from functools import lru_cache, partial
@@ -78,7 +79,7 @@ class PrefixIndexes:
     def _take_turn(self, bounds: str, now: float) -> bool:
         length = _length(bounds)
         key, interval = (length, INDEX_INTERVAL) if length in self._lengths else (bounds, GROWTH_INTERVAL)
-        if now < self._next_check.get(key, 0.0):
+        if now < self._next_check.get(key, -math.inf):
             return False
         if len(self._next_check) >= MAX_PREFIXES:
             self._next_check.clear()

@@ -7,6 +7,7 @@ A client that finds another difference stores that, and moves the cron schedules
 from __future__ import annotations
 
 import logging
+import math
 import time
 from typing import Any
 
@@ -32,7 +33,7 @@ class TimeOfDay:
         self._clock = clock
         self._has_server = has_server
         self._checked_offset = 0
-        self._next_check = 0.0
+        self._next_check = -math.inf
 
     def _offset(self) -> int:
         return round(self._clock.time_of_day() - self._clock.now())

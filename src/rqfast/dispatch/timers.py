@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import random
 import time
 from collections.abc import Callable
@@ -44,7 +45,7 @@ class DueTimers:
         self._next_log: dict[str, float] = {}
         self._texts = statements.operate
         self._reported: set[str] = set()
-        self._ignored_until = 0.0
+        self._ignored_until = -math.inf
 
     @property
     def are_ignored(self) -> bool:

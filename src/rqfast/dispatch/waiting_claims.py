@@ -37,9 +37,6 @@ MAX_PLAIN_FILTERS = 8
 # How long the first claim of a prefix waits to learn whether it needs an index, in seconds.
 FIRST_CHECK_TIMEOUT = 1.0
 
-# The `wait_until` of a claim that must not even poll again.
-ENDED = -1.0
-
 
 class WaitingClaims:
     """The claims of one async transport that poll before they are sent, also those with `wait=0`.
@@ -62,7 +59,7 @@ class WaitingClaims:
         self._notified: asyncio.Event | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._wakeup_scheduled = False
-        self._sleeping_until = 0.0
+        self._sleeping_until = -math.inf
         notify.subscribe(backend.key, self.on_notified)
 
     def start(self, claim: Claim) -> None:
@@ -93,7 +90,7 @@ class WaitingClaims:
 
     def end_wait(self, claim: Claim) -> None:
         """Let a claim return nothing instead of waiting. If it was sent, it still gets what it finds."""
-        claim.wait_until = ENDED
+        claim.wait_until, claim.is_ended = -math.inf, True
         if claim in self._claims or claim in self._polled:
             claim.resolve(claim.empty())
 
@@ -146,7 +143,7 @@ class WaitingClaims:
         for claim in claims:
             claim.detach_ack()
             more = again or (first_passed < claim.made and not claim.may_overtake) or self._policy.may_find_more(claim)
-            if claim.wait_until == ENDED or (claim.wait_until <= time.monotonic() and not more):
+            if claim.is_ended or (claim.wait_until <= time.monotonic() and not more):
                 claim.resolve(claim.empty())
             else:
                 claim.has_polled = not more

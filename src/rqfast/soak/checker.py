@@ -42,7 +42,7 @@ from .journal import DONE, LOST, REFUSED, SECOND, UNKNOWN, Call
 from .order import misnumbered, order_violations, unordered_publishes
 from .plan import LIMITED_PREFIX, MAX_RATE, RUNNING_LIMITS
 from .progress import starved_groups
-from .timelines import NEVER, MessageHistory, ObservedLease, QueueHistory
+from .timelines import LONG_AGO, NEVER, MessageHistory, ObservedLease, QueueHistory
 
 RULES = (
     "lost", "left", "twice", "again", "two", "early", "fenced", "order", "attempts", "refused", "changed", "limit",
@@ -220,7 +220,7 @@ class _Checker:
 
     def _check_mutual_exclusion(self, group: str, leases: Iterable[ObservedLease]) -> None:
         holder: ObservedLease | None = None
-        until = 0
+        until = LONG_AGO
         for lease in sorted(leases, key=lambda lease: lease.since):
             end = lease.live_until(self._tolerance)
             overlap = min(until, end) - lease.since
@@ -356,7 +356,7 @@ class _AttemptCounter:
         def applied_until(call: Call) -> int:
             if call.result == DONE and call.ended is not None:
                 return call.ended
-            return max(call.ended or 0, call.begun + timeout) + LATE_REQUEST
+            return max(call.ended or LONG_AGO, call.begun + timeout) + LATE_REQUEST
 
         def is_unseen(claim: Call) -> bool:
             if claim.result == UNKNOWN or claim.ended is None:

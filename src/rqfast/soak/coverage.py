@@ -10,7 +10,7 @@ from itertools import pairwise
 
 from .faults import Fault
 from .journal import DONE, IMPORT, LOST, REFUSED, SECOND, UNKNOWN, Call
-from .timelines import MessageHistory, ObservedLease, QueueHistory
+from .timelines import LONG_AGO, MessageHistory, ObservedLease, QueueHistory
 
 BINS = 300
 MAX_STALL = 120 * SECOND
@@ -166,7 +166,7 @@ def _measure_lease(
 
 def _measure_calls(history: QueueHistory, coverage: Coverage) -> None:
     last = history.calls[0].begun if history.calls else 0
-    for call in sorted(history.calls, key=lambda call: call.ended or 0):
+    for call in sorted(history.calls, key=lambda call: call.ended or LONG_AGO):
         coverage.unavailable += call.result == REFUSED
         coverage.effects += len(call.effects)
         coverage.batch_commits += call.has_effects and sum(one.result == DONE for one in call.settled) > 1
@@ -255,7 +255,7 @@ def measure_rates(history: QueueHistory) -> Rates:
     """Count messages and events over time."""
     calls = history.calls
     began = calls[0].begun if calls else 0
-    seconds = max([1e-3, *((max(call.begun, call.ended or 0) - began) / SECOND for call in calls)])
+    seconds = max([1e-3, *((max(call.begun, call.ended or LONG_AGO) - began) / SECOND for call in calls)])
     width = max(seconds / BINS, 0.25)
     count = int(seconds / width) + 1
     rates = Rates(began, width, [0] * count, [0] * count)

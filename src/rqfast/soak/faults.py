@@ -16,8 +16,6 @@ import orjson
 
 from ..errors import ConfigError
 
-# Greater times count from 1970. Smaller ones are from `time.monotonic()`.
-SINCE_1970 = 1e9
 LOST_REPLY = "lost reply"
 CLOCKS_STEPPED = "wall clocks stepped"
 
@@ -70,10 +68,12 @@ def read_faults(path: Path, offset: float) -> list[Fault]:
 
 
 def _fault(line: dict[str, Any], offset: float) -> Fault:
-    at = float(line["time"])
+    # The time counts from 1970, or is from `time.monotonic()`. The right reading is the one nearer to the present.
+    given, now = float(line["time"]), time.monotonic()
+    at = min(given, given - offset, key=lambda reading: abs(reading - now))
     applied, election = line.get("applied"), line.get("election")
     return Fault(
-        at=round((at - offset if at > SINCE_1970 else at) * 1e9),
+        at=round(at * 1e9),
         kind=str(line["kind"]),
         node=str(line.get("node", "")),
         applied=None if applied is None else bool(applied),

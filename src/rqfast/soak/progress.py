@@ -13,7 +13,7 @@ from itertools import accumulate
 from typing import NamedTuple
 
 from .journal import CLAIMS, DONE, LOST, SECOND, UNKNOWN, Call, Held
-from .timelines import NEVER, MessageHistory, ObservedLease, QueueHistory
+from .timelines import LONG_AGO, NEVER, MessageHistory, ObservedLease, QueueHistory
 
 # Each other group may go first once. It may do so again while groups whose delay has ended are woken in portions, and
 # once more if it was emptied and came back as a new group.
@@ -81,7 +81,7 @@ def _waits(messages: Sequence[MessageHistory]) -> Iterator[tuple[int, ObservedLe
             kinds = {one.kind for one in lease.settlements if one.may_be_applied}
             due = NEVER if "dead_letter" in kinds else _free_at(lease)
             attempts = lease.held.attempts - ("unclaim" in kinds)
-    free = 0
+    free = LONG_AGO
     for due, lease in sorted(leases, key=lambda pair: pair[1].held.fence):
         if not lease.place:
             yield max(due, free), lease
@@ -119,11 +119,11 @@ class _HiddenClaims:
             else:
                 is_hidden = call.result != DONE or call.ended - call.begun >= visibility
             if is_hidden:
-                applied = max(call.ended or 0, 0 if call.result in (DONE, LOST) else call.begun + late)
+                applied = max(call.ended or LONG_AGO, LONG_AGO if call.result in (DONE, LOST) else call.begun + late)
                 self._begun.append(call.begun)
                 # A successful claim only hides leases that had expired when they arrived.
                 ends.append(applied if call.result == DONE else applied + visibility)
-        self._until = [0, *accumulate(ends, max)]
+        self._until = [LONG_AGO, *accumulate(ends, max)]
 
     def before(self, call: Call) -> int:
         """Return how many began before a call ended. After each, the turns are counted from zero."""

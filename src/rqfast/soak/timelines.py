@@ -10,6 +10,7 @@ from typing import NamedTuple
 from .journal import DONE, REFUSED, SCHEDULE, SECOND, UNKNOWN, Call, Held, Sent
 
 NEVER = 1 << 62
+LONG_AGO = -NEVER
 
 
 class Settlement(NamedTuple):

@@ -248,7 +248,7 @@ class OperationFactory:
             _chosen_groups(group_id, prefix),
         )
         seconds = validation.wait(wait)
-        call.wait_until = time.monotonic() + seconds if seconds else 0.0
+        call.wait_until = time.monotonic() + seconds if seconds else -math.inf
         call.deadline = math.inf
         return call
 

@@ -110,7 +110,7 @@ class WorkerApi:
 
     def claim(self, claim: Claim, *, waits: bool, is_ahead: bool = False) -> ClaimFuture:
         """Run a claim. With `waits`, it waits for a message until `end_wait`."""
-        claim.wait_until, claim.deadline = math.inf if waits else 0.0, math.inf
+        claim.wait_until, claim.deadline = math.inf if waits else -math.inf, math.inf
         # A worker claims again anyway, and must not wait for a producer that shares its connection.
         claim.is_ahead, claim.may_overtake = is_ahead, True
         return self._dispatcher.submit_claim(claim)

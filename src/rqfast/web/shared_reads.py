@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
@@ -51,10 +52,10 @@ class _Entry:
     value: Any = None
     read_at: float = 0.0
     error: str = ""
-    due_at: float = 0.0
+    due_at: float = -math.inf
     is_outdated: bool = True
     running: Future[None] | None = None
-    asked_at: float = 0.0
+    asked_at: float = -math.inf
     is_slow: bool = False
     # Whether the running read began before the last change.
     is_overtaken: bool = False
@@ -119,7 +120,7 @@ class SharedReads:
         finally:
             with self._lock:
                 seconds = self._now() - start
-                entry.due_at = 0.0 if entry.is_overtaken else start + max(INTERVAL, seconds / MAX_LOAD)
+                entry.due_at = -math.inf if entry.is_overtaken else start + max(INTERVAL, seconds / MAX_LOAD)
                 entry.running, entry.is_slow, entry.is_overtaken = None, seconds > INTERVAL, False
 
 

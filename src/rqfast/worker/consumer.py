@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -86,7 +87,7 @@ class Consumer:
         self.slots: Slots = Slots(self, shared, self._room.slots)
         self.is_claiming: bool = False
         self.claims: int = 0
-        self.parked_until: float = 0.0
+        self.parked_until: float = -math.inf
         self._task: asyncio.Task[None] | None = None
         self._interrupted: asyncio.Task[None] | None = None
         self._changed = asyncio.Event()

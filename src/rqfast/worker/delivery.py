@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import Context
@@ -106,7 +107,7 @@ class Delivery:
     context: Context | None = None
     may_be_settled: bool = False
     was_refused: bool = False
-    _started: float = 0.0
+    _started: float = -math.inf
     _queue_calls: int = 0
     _waits_since: float = 0.0
     _outage_seconds: float = 0.0
@@ -122,7 +123,7 @@ class Delivery:
 
     @property
     def has_started(self) -> bool:
-        return self._started > 0
+        return self._started > -math.inf
 
     @property
     def runs_alone(self) -> bool:
@@ -146,12 +147,12 @@ class Delivery:
     @property
     def seconds_since_start(self) -> float:
         """How long ago the handler was called. 0 if it was not."""
-        return time.monotonic() - self._started if self._started else 0.0
+        return time.monotonic() - self._started if self.has_started else 0.0
 
     @property
     def settling_seconds(self) -> float | None:
         """How long ago the handler ended, in seconds. None if it was not called."""
-        return time.monotonic() - self._started - self.duration if self._started else None
+        return time.monotonic() - self._started - self.duration if self.has_started else None
 
     def fail(self, error: BaseException) -> None:
         """Note why the handler failed, and discard what it wanted to commit."""

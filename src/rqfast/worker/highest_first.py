@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import Any
 
@@ -17,7 +18,7 @@ class HighestFirstSource(QueueSource):
     """Tries each priority, from the highest down to that of the subscription."""
 
     _found = 0
-    _valid_until = 0.0
+    _valid_until = -math.inf
     _may_wait = False
 
     async def claim(self, limit: int, *, waits: bool = True, is_ahead: bool = False) -> list[Lease[Any]]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -59,7 +60,7 @@ class LeaseRenewer:
         loop = asyncio.get_running_loop()
         interval = min([MAX_CHECK_INTERVAL, *(one.visibility / CHECKS_PER_LEASE for one in self._consumers)])
         renewing: asyncio.Task[bool] | None = None
-        next_check, was_late = 0.0, False
+        next_check, was_late = -math.inf, False
         while True:
             await asyncio.sleep(max(min(interval, WATCH_INTERVAL), MIN_CHECK_INTERVAL))
             for consumer in self._consumers:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import os
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -66,7 +67,7 @@ class WorkerRun:
         self._finished = Counts()
         self._stop = asyncio.Event()
         self._stop_now = asyncio.Event()
-        self._drain_until = 0.0
+        self._drain_until = -math.inf
         self._watching: asyncio.Task[None] | None = None
         self._error: BaseException | None = None
         self._threads = DaemonThreadPool(self.loop, f"rqfast-{worker.name}", self._count_discarded)

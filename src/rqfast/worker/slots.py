@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections import deque
 from typing import TYPE_CHECKING
@@ -41,7 +42,8 @@ class Slots:
         self._held, self._settler, self._events = consumer.held, consumer.settler, consumer.events
         self._tasks: set[asyncio.Task[None]] = set()
         self._free_since = deque([time.monotonic()] * size)
-        self._busy_since = self._busy_seconds = self._next_stuck_log = 0.0
+        self._busy_since = self._busy_seconds = 0.0
+        self._next_stuck_log = -math.inf
         self.stopping: asyncio.Event = asyncio.Event()
         self._runner = HandlerRunner(subscription, consumer.source, self._settler, self.stopping)
         self._direct = direct_calls(subscription, consumer.source, shared.hooks)

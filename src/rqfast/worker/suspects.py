@@ -62,8 +62,8 @@ class Quarantine:
         self.holder: Consumer | None = None
         self._trials = trials
         self._suspect: Delivery | None = None
-        self._since = self._held_since = self._seconds_left = self._next_extra = self._next_log = 0.0
-        self._last_seen = -math.inf
+        self._since = self._held_since = self._seconds_left = 0.0
+        self._last_seen = self._next_extra = self._next_log = -math.inf
         self._ended = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import Any
 
 import orjson
@@ -40,9 +41,9 @@ class HubConnection(asyncio.BufferedProtocol):
         self.closed: asyncio.Future[str] = self._loop.create_future()
         self._reader = FrameReader()
         self._open: dict[str, tuple[int, asyncio.Future[Answer]]] = {}
-        self._last_message = 0.0
+        self._last_message = -math.inf
         self._watch: asyncio.TimerHandle | None = None
-        self._direct_until = 0.0
+        self._direct_until = -math.inf
         self._takes_changes = False
         self.takes_claims_ahead: bool = False
         self.knows_followers: bool = False

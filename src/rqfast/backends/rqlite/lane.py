@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import uuid
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -59,7 +60,7 @@ class Lane:
     size: RequestSize
     holder: str = field(default_factory=default_worker_id)
     progress: RequestState = field(default_factory=RequestState)
-    _used: float = 0.0
+    _used: float = -math.inf
 
     def __post_init__(self) -> None:
         self.rotate()
@@ -88,7 +89,7 @@ class Lane:
 
     def stop_waiting(self) -> None:
         self.progress.abandoned = True
-        self.progress.again_at = 0.0
+        self.progress.again_at = -math.inf
         self.hub.stop_waiting(self.name)
 
     async def send(self, batch: Batch) -> Reply | None:
@@ -136,7 +137,7 @@ class Lane:
     def _until_abandoned(self) -> Callable[[], float]:
         """Return a deadline that ends when no caller waits any more."""
         deadline = deadline_in(MAX_WAIT)
-        return lambda: 0.0 if self.progress.abandoned else deadline()
+        return lambda: -math.inf if self.progress.abandoned else deadline()
 
     def _next_program(self, batch: Batch) -> Program:
         return shortest_program(self.texts, self._request(batch, self.texts), self.clock.now())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import weakref
 from typing import TYPE_CHECKING
 
@@ -46,7 +47,7 @@ class LeaderFinder:
         self._cluster = client.cluster
         self._finding: asyncio.Task[str | None] | None = None
         self._learning: asyncio.Task[None] | None = None
-        self._learn_at = 0.0
+        self._learn_at = -math.inf
         self._is_stopped = False
         self._idle_refresh_timer: asyncio.TimerHandle | None = None
         # Failed lookups in a row.
@@ -92,7 +93,7 @@ class LeaderFinder:
 
     def pointed_away(self) -> None:
         """Note a redirect. The known addresses may be old, so refresh them soon."""
-        self._learn_at = 0.0
+        self._learn_at = -math.inf
 
     def stop(self) -> None:
         self._is_stopped = True

@@ -46,7 +46,7 @@ class RequestState:
     pause: float = FIRST_PAUSE
     text: str = ""
     patience: float = FIRST_PATIENCE
-    again_at: float = 0.0
+    again_at: float = -math.inf
     slow_at: float = math.inf
     is_too_large: bool = False
     # The bytes of the request.

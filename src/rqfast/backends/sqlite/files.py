@@ -6,6 +6,7 @@ Nothing here opens a file. Closing any descriptor of the database or its `-shm` 
 from __future__ import annotations
 
 import logging
+import math
 import os
 import sqlite3
 import sys
@@ -52,7 +53,7 @@ class OpenFiles:
 
     def __init__(self, path: str) -> None:
         self._files = {name: found for name in (path, f"{path}-wal", f"{path}-shm") if (found := _identity(name))}
-        self._check_at = 0.0
+        self._check_at = -math.inf
 
     def check(self) -> None:
         """Raise sqlite3's error if a file was deleted, moved or replaced."""

@@ -99,7 +99,7 @@ class Reserve:
         self._is_file = path != ":memory:"
         self._path = os.path.realpath(path)
         self._statements = statements
-        self._trusted_until = 0.0 if self._is_file else math.inf
+        self._trusted_until = -math.inf if self._is_file else math.inf
         self._largest_event = 0
         self._has_dedup_index = False
 

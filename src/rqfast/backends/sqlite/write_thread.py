@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 import time
@@ -77,7 +78,7 @@ def _run_checks(checks: set[Check]) -> None:
 
 
 def _run(tasks: SimpleQueue[Task | None], checks: set[Check]) -> None:
-    check_at = 0.0
+    check_at = -math.inf
     while True:
         if checks and time.monotonic() >= check_at:
             _run_checks(checks)

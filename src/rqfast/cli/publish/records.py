@@ -142,7 +142,7 @@ class RecordPublisher:
 
     def _publish_all(self, bar: Bar) -> None:
         most = MAX_CHUNK if self._max_rate is None else max(1, int(min(MAX_CHUNK, self._max_rate / 4)))
-        next_at = 0.0
+        next_at = -math.inf
         chunks = self._checkpoint.remaining(self._reader, most)
         # The next chunk of a pipe may never come.
         more = CHUNKS_PER_CALL - 1 if self._reader.source.size and self._max_rate is None else 0

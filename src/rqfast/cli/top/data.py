@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -90,7 +91,7 @@ class TopPoller:
         self.now = now
         self._is_stopped = False
         self._wake = threading.Event()
-        self._started_at = 0.0
+        self._started_at = -math.inf
         self.data = Snapshot(every)
         self.order = "oldest"
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
 import random
 import signal
@@ -77,7 +78,7 @@ class ProcessSlot:
         self.number = number
         self.process: Child | None = None
         self.started_at = 0.0
-        self.restart_at = 0.0
+        self.restart_at = -math.inf
         self.is_finished = False
         self.metrics_port = 0
         self.failed_starts = 0
@@ -114,7 +115,7 @@ class Supervisor:
         self._has_metrics = has_metrics
         self._stops = 0
         self._exit_code = OK
-        self._check_sources_at = 0.0
+        self._check_sources_at = -math.inf
 
     def run(self, hub: str | None = None) -> int:
         """Run until a signal comes or all processes have finished. Return the exit code.
