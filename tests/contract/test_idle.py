@@ -10,6 +10,7 @@ import pytest
 
 from tests.contract.processes import remotes
 from tests.contract.views import Clock, Lease, Queue, View
+from tests.time_limit import within
 
 WAIT = 30.0  # for claims that must wake up: only a failing test takes as long
 NEVER = 600.0  # max_poll where only a notification may wake a claim, not polling
@@ -232,9 +233,8 @@ def test_a_claim_that_waits_shortly_beside_one_that_waits_long(q: Queue) -> None
     long = waiting(view, min_priority=4)
     time.sleep(LONG_PAUSE)
     take(other)
-    start = time.monotonic()
-    assert view.claim("w", wait=0.1) is None
-    assert time.monotonic() - start < 0.8
+    with within(0.8):
+        assert view.claim("w", wait=0.1) is None
     view.publish("high", 1, 4)
     assert woken(long).group_id == "high"
 

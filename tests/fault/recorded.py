@@ -15,8 +15,6 @@ from typing import Any
 from rqfast.soak.checker import check
 from rqfast.soak.clients import Job, Publisher, Worker
 from rqfast.soak.journal import (
-    DONE,
-    LOST,
     REFUSED,
     SECOND,
     UNKNOWN,
@@ -95,6 +93,14 @@ class Crew:
     def wait_published(self, more: int, timeout: float = 60) -> None:
         """Wait until `more` further messages are published, so the publishers' transport was used too."""
         self._wait(0, more, "published messages", timeout)
+
+    def wait_ended(self, before: int) -> None:
+        """Wait until all calls that began before this time (ns) have ended."""
+        wait_until(
+            "the calls in flight to end",
+            lambda: all(call.ended is not None for call in self.folder.calls() if call.begun <= before),
+            every=0.1,
+        )
 
     def _wait(self, which: int, more: int, what: str, timeout: float) -> None:
         before = self.counts()[which]
@@ -190,15 +196,6 @@ class Crew:
     def longest(self) -> float:
         """Duration of the longest call (seconds)."""
         return max(lasted(call) for call in self.calls if call.who != "driver")
-
-    def pause(self, since: int) -> float:
-        """Return the seconds from `since` (ns) until the last call then in flight was answered."""
-        under_way = [
-            call.ended
-            for call in self.told(DONE) + self.told(LOST)
-            if call.ended is not None and call.begun <= since < call.ended
-        ]
-        return max(((ended - since) / SECOND for ended in under_way), default=0.0)
 
 
 def lasted(call: Call) -> float:

@@ -20,6 +20,7 @@ from tests.contract.views import View, run_async
 from tests.fault.calls import GROUP, rows, take
 from tests.fault.conftest import FaultyQueue, faulty_queue
 from tests.proxy import Exchange, contains
+from tests.time_limit import within
 
 pytestmark = pytest.mark.cluster
 
@@ -201,25 +202,23 @@ def test_a_reply_that_was_swallowed_is_asked_for_again(one: FaultyQueue, pool: T
     publisher.publish("claimed", "old")
     proxy = one.proxy
     swallowed = [proxy.stall(contains(text)) for text in ("new", "claimer", lease.token)]
-    start = time.monotonic()
-    answers = ends(
-        {
-            "publish": pool.submit(publisher.publish, "published", "new"),
-            "claim": pool.submit(claimer.claim, "claimer", 60),
-            "ack": pool.submit(acker.ack, lease),
-        }
-    )
-    assert time.monotonic() - start < 10
+    with within(10):
+        answers = ends(
+            {
+                "publish": pool.submit(publisher.publish, "published", "new"),
+                "claim": pool.submit(claimer.claim, "claimer", 60),
+                "ack": pool.submit(acker.ack, lease),
+            }
+        )
     assert [len(rule.hits) for rule in swallowed] == [1, 1, 1]
     claimed = answers["claim"]
     assert (claimed.group_id, claimed.attempts) == ("claimed", 1)
     held = [(claimed.seq, '"old"', claimed.token, 1), (answers["publish"], '"new"', None, 0)]
     assert rows(one, "seq, event, locked_by, attempts") == held
-    start = time.monotonic()
-    publisher.publish("published", "newer")
-    claimer.ack(claimed)
-    acker.ack(take(acker))
-    assert time.monotonic() - start < 5
+    with within(5):
+        publisher.publish("published", "newer")
+        claimer.ack(claimed)
+        acker.ack(take(acker))
     assert rows(one, "event") == [('"newer"',)]
 
 
@@ -231,20 +230,6 @@ CALLS: dict[str, Callable[[View, Any], Any]] = {
 }
 
 
-def timed(call: Callable[..., Any], *args: Any) -> tuple[float, Any]:
-    start = time.monotonic()
-    said = answer(call, *args)
-    return time.monotonic() - start, said
-
-
-def check_in_time(calls: dict[str, Future[Any]]) -> dict[str, Any]:
-    """Return all answers. Each must come within 3 seconds."""
-    answers = {}
-    for name, (seconds, answers[name]) in ends(calls).items():
-        assert seconds < 3, f"{name} took {seconds:.1f} s"
-    return answers
-
-
 def test_the_time_out_bounds_a_call(coloured: FaultyQueue, pool: ThreadPoolExecutor) -> None:
     """No request is answered."""
     q = coloured
@@ -254,7 +239,8 @@ def test_the_time_out_bounds_a_call(coloured: FaultyQueue, pool: ThreadPoolExecu
     view.publish("more", 0)
     q.proxy.stall(anything, count=None)
     each = zip(CALLS, views, leases, strict=True)
-    answers = check_in_time({name: pool.submit(timed, CALLS[name], view, lease) for name, view, lease in each})
+    with within(3):
+        answers = ends({name: pool.submit(answer, CALLS[name], view, lease) for name, view, lease in each})
     for said in answers.values():
         assert isinstance(said, rqfast.OutcomeUnknown | rqfast.Unavailable)
 
@@ -269,12 +255,13 @@ def test_the_time_out_bounds_what_follows_a_claim(coloured: FaultyQueue, pool: T
     for worker in ("extends", "gives back"):
         q.proxy.delay(1.5, contains(worker), reply=True)
     q.proxy.stall(count=None)
-    answers = check_in_time(
-        {
-            "extends": pool.submit(timed, extends.claim, "extends", 2),
-            "gives back": pool.submit(timed, lambda: gives_back.claim("gives back", 60, ack=stale)),
-        }
-    )
+    with within(3):
+        answers = ends(
+            {
+                "extends": pool.submit(answer, extends.claim, "extends", 2),
+                "gives back": pool.submit(answer, lambda: gives_back.claim("gives back", 60, ack=stale)),
+            }
+        )
     assert isinstance(answers["extends"], rqfast.OutcomeUnknown | None)
     assert isinstance(answers["gives back"], rqfast.LeaseLost | rqfast.OutcomeUnknown)
 

@@ -18,6 +18,7 @@ from tests.fault.calls import EACH, GROUP, Call, publish_again, rows, take
 from tests.fault.conftest import FaultyQueue, faulty_queue, repair
 from tests.fault.load import Load
 from tests.proxy import Exchange, Fault
+from tests.time_limit import within
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
@@ -111,12 +112,10 @@ def test_a_hung_leader_costs_an_election_and_little_more(q: FaultyQueue) -> None
     view = q.open(timeout=25)
     view.publish(GROUP, "first")
     q.cluster.leader().pause()
-    start = time.monotonic()
     call = in_thread(lambda: view.publish(GROUP, "second"))
     q.cluster.wait_leader()
-    elected = time.monotonic() - start
-    joined(call, "a publish while the leader hangs")
-    assert time.monotonic() - start < elected + 2.5  # 1 s is the aim; two cores also run three servers
+    with within(2.5):
+        joined(call, "a publish while the leader hangs")
 
 
 # -- under load --------------------------------------------------------------------------------------------
@@ -251,10 +250,8 @@ def test_a_cluster_without_a_majority_and_back(q: FaultyQueue) -> None:
     view.publish(GROUP, "first")
     for node in q.cluster.followers():
         node.kill()
-    start = time.monotonic()
-    with pytest.raises((rqfast.Unavailable, rqfast.OutcomeUnknown)) as caught:
+    with within(5), pytest.raises((rqfast.Unavailable, rqfast.OutcomeUnknown)) as caught:
         view.publish(GROUP, "second")
-    assert time.monotonic() - start < 5
     repair(q.cluster)
     publish_again(view, "third")
     found = [event for (event,) in rows(q, "event")]
@@ -304,6 +301,6 @@ def test_connect_waits_for_a_leader(q: FaultyQueue) -> None:
 def test_connect_gives_up_after_its_retries(alone: FaultyQueue) -> None:
     alone.proxied.down()
     start = time.monotonic()
-    with pytest.raises(rqfast.Unavailable, match=r"127\.0\.0\.1"):
+    with within(5), pytest.raises(rqfast.Unavailable, match=r"127\.0\.0\.1"):
         alone.open(connect_retries=3, retry_delay=0.2)
-    assert 0.3 < time.monotonic() - start < 5
+    assert time.monotonic() - start > 0.3

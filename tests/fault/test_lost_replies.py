@@ -14,6 +14,7 @@ from tests.contract.views import View
 from tests.fault.calls import EACH, GROUP, Call, check_once, empty, own_rows, publish_again, rows, take
 from tests.fault.conftest import FaultyQueue
 from tests.proxy import Exchange, Proxy, Rule, contains, is_write
+from tests.time_limit import within
 
 pytestmark = pytest.mark.cluster
 
@@ -156,11 +157,10 @@ def test_a_redirect(q: FaultyQueue, where: str) -> None:
 def test_an_answer_that_a_second_try_cannot_change_raises_at_once(one: FaultyQueue, status: int) -> None:
     view = one.open()
     view.publish(GROUP, "first")
-    one.proxy.answer(status, b"no", headers=[("X-Rqlite-Version", "8")], count=None)
-    start = time.monotonic()
-    with pytest.raises(rqfast.RqfastError) as caught:
+    refusal = one.proxy.answer(status, b"no", headers=[("X-Rqlite-Version", "8")], count=None)
+    with within(2), pytest.raises(rqfast.RqfastError) as caught:
         view.publish(GROUP, "refused")
-    assert time.monotonic() - start < 2
+    assert len(refusal.hits) == 1
     assert not isinstance(caught.value, rqfast.OutcomeUnknown | rqfast.Unavailable)
     one.proxied.clear()
     view.publish(GROUP, "last")
@@ -197,7 +197,8 @@ def test_unknown_only_after_the_time_out_and_usable_afterwards(
             view.publish(GROUP, "second")
         assert not isinstance(caught.value, rqfast.Unavailable)
 
-    assert 1.2 < timed(fails) < 3.5
+    with within(3.5):
+        assert timed(fails) > 1.2
     assert any(rule.hits for rule in rules)
     q.proxied.clear()
     last = view.publish(GROUP, "third")
@@ -244,7 +245,8 @@ def test_unavailable_where_no_node_listens_and_usable_afterwards(q: FaultyQueue,
         assert "127.0.0.1" in str(error)
         assert error.nodes
 
-    assert timed(fails) < 3.0
+    with within(3):
+        fails()
     q.proxied.up()
     assert rows(q, "seq, event, locked_by, lock_expiry, attempts, due") == before
     call.check(q, view, state, call.make(view, state))

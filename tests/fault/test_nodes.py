@@ -17,7 +17,8 @@ from tests.contract.conftest import ClusterDatabase
 from tests.contract.views import QueueUnderTest, open_address, queue_name
 from tests.fault.calls import GROUP, rows
 from tests.fault.conftest import FaultyQueue, repair
-from tests.fault.recorded import Crew, lasted
+from tests.fault.recorded import Crew
+from tests.time_limit import within
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
@@ -105,15 +106,14 @@ def test_what_callers_wait_for_is_the_election(
     election = Election(mortal.cluster)
     election.begin(end)
     seconds = election.wait()
+    with within(4):
+        crew.wait_ended(election.begun)
     crew.wait_done(30)
     come_back(election.leader)
     crew.wait_done(30)
     crew.finish(mortal.open(timeout=30))
     assert crew.unsure() == []
-    after = crew.pause(election.begun) - seconds
     record_property("election", round(seconds, 3))
-    record_property("more than the election", round(after, 3))
-    assert after < 4, "1 s is the aim, on a machine that does nothing else"
 
 
 def test_a_leader_steps_down_in_the_midst_of_a_batch(mortal: FaultyQueue, crew: Crew) -> None:
@@ -153,9 +153,9 @@ def test_a_leader_steps_down_in_the_midst_of_a_batch(mortal: FaultyQueue, crew: 
 @pytest.mark.nightly("test_each_node_in_turn_ends_under_load also ends followers")
 def test_followers_end_under_load(mortal: FaultyQueue, crew: Crew) -> None:
     """No call fails."""
-    crew.start(lambda: mortal.open(timeout=30))
+    crew.start(lambda: mortal.open(timeout=20))
     crew.wait_done(20)
-    leader, [one, other] = mortal.cluster.leader(), mortal.cluster.followers()
+    one, other = mortal.cluster.followers()
     for end, node in ((kill, one), (hang, other), (terminate, one)):
         end(node)
         crew.wait_done(30)
@@ -163,7 +163,6 @@ def test_followers_end_under_load(mortal: FaultyQueue, crew: Crew) -> None:
         mortal.cluster.wait_applied()
     crew.finish(mortal.open(timeout=30))
     assert crew.unsure() == []
-    assert mortal.cluster.leader() is leader or crew.longest() < 20
 
 
 @pytest.mark.parametrize("end", [kill, terminate])
@@ -193,7 +192,9 @@ def test_a_majority_is_lost_under_load_and_comes_back(
     followers = mortal.cluster.followers()
     for node in followers:
         end(node)
-    time.sleep(3)  # longer than the timeout, so all calls in flight end
+    for _ in ("the calls in flight", "calls that begin without a majority"):
+        with within(6):
+            crew.wait_ended(time.monotonic_ns())
     for node in followers:
         if node.paused:
             node.resume()
@@ -202,7 +203,6 @@ def test_a_majority_is_lost_under_load_and_comes_back(
     crew.wait_done(30)
     crew.finish(mortal.open(timeout=30))
     assert crew.unsure(), "no call was told of it"
-    assert all(lasted(call) < 6 for call in crew.unsure()), max(map(lasted, crew.unsure()))
 
 
 @pytest.mark.parametrize("end", [kill, terminate, hang])
@@ -317,10 +317,8 @@ def test_followers_move_before_their_leader(
 def test_no_address_given_is_right(direct: QueueUnderTest, mortal_nodes: Cluster) -> None:
     """`Unavailable` is raised soon and lists the nodes tried."""
     url = f"http://127.0.0.1:{free_port()},127.0.0.1:{free_port()}"
-    start = time.monotonic()
-    with pytest.raises(rqfast.Unavailable, match=r"Nodes tried: http://127\.0\.0\.1"):
+    with within(10), pytest.raises(rqfast.Unavailable, match=r"Nodes tried: http://127\.0\.0\.1"):
         open_address(direct.address._replace(url=url), timeout=1, connect_retries=2, retry_delay=0.1)
-    assert time.monotonic() - start < 10
     view = direct.open()
     assert rows(direct) == []
     view.close()

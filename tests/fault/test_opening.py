@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -14,15 +13,14 @@ from tests.cluster import Cluster
 from tests.contract.views import View, open_address
 from tests.fault.calls import GROUP, rows, take
 from tests.fault.conftest import FaultyQueue, faulty_queue
+from tests.time_limit import within
 
 pytestmark = pytest.mark.cluster
 
 
 def raises_at_once(kind: type[BaseException], step: Callable[[], Any], match: str | None = None) -> BaseException:
-    start = time.monotonic()
-    with pytest.raises(kind, match=match) as caught:
+    with within(3), pytest.raises(kind, match=match) as caught:
         step()
-    assert time.monotonic() - start < 3
     return caught.value
 
 

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import json
+import sqlite3
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
 
 import pytest
 
 from tests.cluster import Cluster, Node, wait_until
-from tests.contract.conftest import ClusterDatabase
-from tests.contract.views import QueueUnderTest, View, queue_name
-from tests.fault.conftest import FaultyQueue
+from tests.contract.views import View
+from tests.fault.conftest import FaultyQueue, faulty_queue
 from tests.fault.recorded import Crew
 from tests.fault.test_failover import in_thread, joined
 
@@ -64,15 +67,15 @@ def test_a_snapshot_under_load_with_a_long_read_open(
 
 
 @pytest.fixture
-def noting() -> Iterator[tuple[Cluster, QueueUnderTest]]:
+def noting() -> Iterator[tuple[Cluster, FaultyQueue]]:
     """A node that updates planner statistics with each snapshot, and a queue on it."""
-    with Cluster(1, args=["-auto-optimize-int", "1ms"]) as cluster:
-        q = QueueUnderTest("one node", "async", ClusterDatabase(cluster), queue_name())
+    with Cluster(1, args=["-auto-optimize-int", "1ms"]) as cluster, faulty_queue("one node", "async", cluster) as q:
         yield cluster, q
-        q.close()
 
 
-def test_notes_of_a_nearly_empty_queue_then_load(noting: tuple[Cluster, QueueUnderTest], crew: Crew) -> None:
+def test_notes_of_a_nearly_empty_queue_then_load(
+    noting: tuple[Cluster, FaultyQueue], crew: Crew, tmp_path: Path
+) -> None:
     """Old and new clients keep working, and their reads do not get larger."""
     cluster, q = noting
     old = q.open()
@@ -88,10 +91,10 @@ def test_notes_of_a_nearly_empty_queue_then_load(noting: tuple[Cluster, QueueUnd
 
     wait_until("notes of the queue's tables", noted, every=0.2)
     old.publish_many((f"many{n % 2000}", n) for n in range(20_000))
-    seconds = {"noted": time_of_claims(old)}
+    steps = {"noted": steps_of_claims(q, old, tmp_path / "noted.db")}
     # Opening drops the stats.
-    seconds["not noted"] = time_of_claims(q.open())
-    assert seconds["noted"] < 10 * seconds["not noted"] + 1, seconds
+    steps["not noted"] = steps_of_claims(q, q.open(), tmp_path / "not-noted.db")
+    assert steps["noted"] < 2 * steps["not noted"], steps
     old.purge(everything=True)
     assert old.stats().messages == 0
     crew.start(q.open)
@@ -102,13 +105,22 @@ def test_notes_of_a_nearly_empty_queue_then_load(noting: tuple[Cluster, QueueUnd
     assert crew.unsure() == []
 
 
-def time_of_claims(view: View) -> float:
-    """Return how long it takes to process 100 messages (seconds)."""
-    start = time.monotonic()
+def steps_of_claims(q: FaultyQueue, view: View, copy: Path) -> int:
+    """Process 100 messages. Return the steps of SQLite for the same requests, on a copy with the node's statistics."""
+    copy.write_bytes(q.cluster.leader().request("GET", "/db/backup", timeout=60)[1])
+    earlier = len(q.proxy.seen())
     lease = view.claim("w", 600)
     for _ in range(100):
         assert lease is not None
         lease = view.claim("w", 600, ack=lease)
     assert lease is not None
     view.ack(lease)
-    return time.monotonic() - start
+    steps = bytearray()
+    with closing(sqlite3.connect(copy)) as db:
+        db.set_progress_handler(partial(steps.append, 0), 10)
+        for request in q.proxy.seen()[earlier:]:
+            for statement in json.loads(request.body) if b'"error":' not in request.reply else []:
+                text, *parameters = statement[1:] if statement[0] is True else statement
+                db.execute(text, parameters).fetchall()
+    assert steps
+    return len(steps)

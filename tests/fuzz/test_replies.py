@@ -6,7 +6,6 @@ tests/unit/test_core.py tests such replies on the core alone, byte by byte.
 from __future__ import annotations
 
 import gzip
-import time
 import tracemalloc
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -22,6 +21,7 @@ from tests.cluster import wait_until
 from tests.fuzz.damage import _spoilt, damages
 from tests.proxy import Change, Exchange, Proxy, is_write
 from tests.selection import size
+from tests.time_limit import within
 
 pytestmark = pytest.mark.slow
 
@@ -147,9 +147,8 @@ def test_a_damaged_reply_changes_nothing_of_what_a_call_does(
 ) -> None:
     lease = prepared(queue, proxy)
     proxy.rewrite(damage, which, skip=skip)
-    start = time.monotonic()
-    call(queue, lease)
-    assert time.monotonic() - start < HANGS
+    with within(HANGS):
+        call(queue, lease)
 
 
 def published(queue: Queue, lease: rqfast.Lease[Any]) -> bool:
@@ -166,12 +165,11 @@ def test_no_reply_but_damaged_ones_is_an_error_that_says_what_is_known(
 ) -> None:
     lease = prepared(queue, proxy)
     rule = proxy.rewrite(damage, lambda exchange: True, count=None)
-    start = time.monotonic()
-    for call in (lambda: hasty.publish("new", 1), lambda: hasty.ack(lease), hasty.stats):
-        with pytest.raises((OutcomeUnknown, Unavailable)) as found:
-            call()
-        assert "rqfast" not in str(found.value.__cause__ or "")
-    assert time.monotonic() - start < HANGS
+    with within(HANGS):
+        for call in (lambda: hasty.publish("new", 1), lambda: hasty.ack(lease), hasty.stats):
+            with pytest.raises((OutcomeUnknown, Unavailable)) as found:
+                call()
+            assert "rqfast" not in str(found.value.__cause__ or "")
     rule.remove()
     # The unknown operation was applied once or never, and the client still works.
     assert len(queue.peek("new", 9)) <= 1
@@ -183,13 +181,12 @@ def test_no_reply_but_damaged_ones_is_an_error_that_says_what_is_known(
 def test_a_client_that_opens_is_told_nonsense(queue: Queue, proxy: Proxy, damage: Change, skip: int) -> None:
     proxy.clear()
     proxy.rewrite(damage, lambda exchange: True, skip=skip, count=2)
-    start = time.monotonic()
     with (
+        within(HANGS),
         suppress(RqfastError),
         rqfast.connect(proxy.url, timeout=SHORT, connect_retries=1, retry_delay=SHORT) as other,
     ):
         other.publish("new", 1)
-    assert time.monotonic() - start < HANGS
 
 
 @pytest.mark.parametrize("value", [True, {}, [[0]], "no"], ids=repr)

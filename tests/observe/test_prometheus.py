@@ -202,7 +202,7 @@ def test_a_scrape_makes_no_queue_and_does_not_fail(
 
 
 def test_a_scrape_does_not_wait_for_a_database_that_does_not_answer(registry: Any, embedded: Place) -> None:
-    stalls, goes = threading.Event(), threading.Event()
+    stalls, goes, has_ended = threading.Event(), threading.Event(), threading.Event()
     with rqfast.connect(embedded.url, queue=embedded.queue) as queue:
         collector = QueueCollector(queue, registry=registry, timeout=0.05)
         looks = []
@@ -211,14 +211,14 @@ def test_a_scrape_does_not_wait_for_a_database_that_does_not_answer(registry: An
         def stats(real: Any = queue.stats) -> Any:
             looks.append(1)
             stalls.set()
-            assert goes.wait(SECONDS)
+            goes.wait(SECONDS / 2)
+            has_ended.set()
             return real()
 
         queue.stats = stats  # type: ignore[method-assign]
-        start = time.monotonic()
         for _ in range(5):
             assert value(registry, "rqfast_up", queue=embedded.queue) == 0
-        assert time.monotonic() - start < SECONDS / 2
+        assert not has_ended.is_set()
         assert stalls.wait(SECONDS), "the first look"
         # Only one poll runs at a time.
         assert len(looks) == 1

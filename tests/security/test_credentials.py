@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import socket
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import Any
@@ -18,6 +17,7 @@ from tests.cluster import Cluster
 from tests.devserver import DevServer
 from tests.proxy import ProxiedCluster, Proxy
 from tests.security.strangers import Answer, Stranger, listing, refuses
+from tests.time_limit import within
 
 USER, PASSWORD = "us@er", "p@ss:w/rd%41?#,[]& ü"
 AUTH = (USER, PASSWORD)
@@ -44,10 +44,8 @@ each_way = pytest.mark.parametrize("way", [pytest.param(WAYS[name], id=name) for
 
 def at_once(kind: type[BaseException], step: Callable[[], object], match: str) -> BaseException:
     """Check that the error comes long before the 30 s timeout for finding a leader."""
-    start = time.monotonic()
-    with pytest.raises(kind, match=match) as caught:
+    with within(15), pytest.raises(kind, match=match) as caught:
         step()
-    assert time.monotonic() - start < 15
     return caught.value
 
 
