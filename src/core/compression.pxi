@@ -26,7 +26,7 @@ cpdef object load_zstd(str purpose):
             _zstd = import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
         except ImportError as error:
             raise ZstdMissing(
-                f"{purpose} needs zstd; run pip install 'rqfast[zstd]', or use Python 3.14 or newer built with zstd"
+                f"{purpose} needs zstd; use Python 3.14 or newer built with zstd, or {how_to_install('zstd')}"
             ) from error
     return _zstd
 

@@ -13,6 +13,7 @@ import orjson
 
 from . import validation
 from .errors import ConfigError, InvalidMessage
+from .extras import how_to_install
 
 CATCH_UP = ("last", "none", "all")
 # With catch_up="none", a run that is later than this counts as missed, in seconds.
@@ -197,7 +198,7 @@ def _cron(expression: str, time: int, zone: tzinfo) -> Iterator[int]:
     try:
         from cronsim import CronSim, CronSimError
     except ImportError:
-        raise ConfigError("cron expressions need cronsim: pip install '.[schedules]' in rqfast's clone") from None
+        raise ConfigError(f"cron expressions need cronsim; {how_to_install('schedules')}") from None
     # cronsim handles daylight saving only for five fields. So it finds the minutes, and the seconds are added here.
     fields = expression.split()
     second = fields.pop(0) if len(fields) == 6 else "0"

@@ -132,7 +132,16 @@ for missing in ("rich", "typer"):
         [sys.executable, "-c", code], env=environment(tmp_path), capture_output=True, text=True, timeout=SECONDS
     )
     assert (done.returncode, done.stdout) == (0, "2\n2\n")
-    assert done.stderr == "rqfast: the command line needs typer and rich: pip install '.[cli]' in rqfast's clone\n" * 2
+    advice = 'add the extra rqfast[cli] with: pip install "rich>=13.8,<16" "typer>=0.26,<1"'
+    assert done.stderr == f"rqfast: the command line needs typer and rich; {advice}\n" * 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("arguments", [["--version"], ["no-such-command"]])
+def test_the_package_runs_as_the_command(tmp_path: Path, arguments: list[str]) -> None:
+    line, expected = [sys.executable, "-m", "rqfast", *arguments], call(*arguments)
+    done = subprocess.run(line, env=environment(tmp_path), capture_output=True, text=True, timeout=SECONDS)
+    assert (done.returncode, done.stdout, done.stderr) == (expected.status, expected.out, expected.err)
 
 
 @pytest.mark.slow

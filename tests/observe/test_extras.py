@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from rqfast.extras import how_to_install
 from tests.script import run_python
 
 SCRIPT = """
@@ -27,4 +28,4 @@ except ModuleNotFoundError as error:
 def test_one_line_says_how(module: str, package: str, distribution: str, tmp_path: Path) -> None:
     ran = run_python(tmp_path, "-c", SCRIPT.format(module=module, package=package))
     assert ran.returncode == 0, ran.stderr
-    assert ran.stdout == f"rqfast.observe.{module} needs {distribution}: pip install '.[{module}]' in rqfast's clone\n"
+    assert ran.stdout == f"rqfast.observe.{module} needs {distribution}; {how_to_install(module)}\n"

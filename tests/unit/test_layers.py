@@ -11,7 +11,7 @@ from rqfast.cli.commands import NAMES as COMMANDS
 SOURCE = Path(rqfast.__file__).parent
 # From top to bottom. Packages in the same layer do not import each other.
 LAYERS = [
-    {"__init__"},
+    {"__init__", "__main__"},
     {"adapters", "connect", "model"},
     {"cli"},
     {"soak", "testing", "web", "devserver"},
@@ -26,7 +26,7 @@ LAYERS = [
     {"_core"},
     {"json_forms"},
     {"errors", "model_json"},
-    {"old_forms"},
+    {"old_forms", "extras"},
 ]
 DEPTH = {name: depth for depth, layer in enumerate(LAYERS) for name in layer}
 

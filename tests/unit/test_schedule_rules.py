@@ -96,7 +96,7 @@ def test_a_process_without_the_package_leaves_a_schedule_to_others(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setitem(sys.modules, "cronsim", None)
-    with pytest.raises(ConfigError, match=r"pip install '\.\[schedules\]'"):
+    with pytest.raises(ConfigError, match=r'rqfast\[schedules\] with: pip install "cronsim'):
         Rule.of("0 2 * * *")
     timers = DueTimers(Statements(None))
     query = timers.query(10.0)

@@ -21,6 +21,8 @@ from datetime import UTC, datetime, timedelta
 from functools import cached_property, partial
 from typing import Any, Unpack
 
+from ..extras import how_to_install
+
 try:
     from taskiq import (
         AckableMessage,
@@ -44,7 +46,7 @@ except ModuleNotFoundError as _error:
     if (_error.name or "").partition(".")[0] != "taskiq":
         raise
     raise ModuleNotFoundError(
-        "rqfast.adapters.taskiq needs taskiq: pip install '.[taskiq]' in rqfast's clone", name=_error.name
+        f"rqfast.adapters.taskiq needs taskiq; {how_to_install('taskiq')}", name=_error.name
     ) from None
 
 from .. import validation

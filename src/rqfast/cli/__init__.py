@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import sys
 
+from ..extras import how_to_install
+
 NEEDS = ("typer", "rich")
 
 
@@ -20,6 +22,6 @@ def main() -> int:
     except ModuleNotFoundError as error:
         if (error.name or "").partition(".")[0] not in NEEDS:
             raise
-        sys.stderr.write("rqfast: the command line needs typer and rich: pip install '.[cli]' in rqfast's clone\n")
+        sys.stderr.write(f"rqfast: the command line needs typer and rich; {how_to_install('cli')}\n")
         return 2
     return run()

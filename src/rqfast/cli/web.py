@@ -15,6 +15,7 @@ from .. import old_forms
 from ..backends.schema_admin import read_schema
 from ..database_url import DatabaseUrl
 from ..errors import ConfigError, RqfastError
+from ..extras import how_to_install
 from ..sql.migrations import needs_upgrade
 from .common.console import print_text
 from .common.database import resolve_database
@@ -49,7 +50,7 @@ def web(
         from ..web.app import app
         from ..web.security import Password, allow_all
     except ModuleNotFoundError as error:
-        raise ConfigError("the web page needs more packages: pip install '.[web]' in rqfast's clone") from error
+        raise ConfigError(f"the web page needs more packages; {how_to_install('web')}") from error
     where = resolve_database(database or url)
     queue = _first_queue(where) if queue is None else queue
     auth = os.environ.get(AUTH_VARIABLE, "")

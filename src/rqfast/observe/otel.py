@@ -15,6 +15,8 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 
+from ..extras import how_to_install
+
 try:
     from opentelemetry import context as contexts
     from opentelemetry import metrics, propagate, trace
@@ -35,7 +37,7 @@ except ModuleNotFoundError as _error:
     if (_error.name or "").partition(".")[0] != "opentelemetry":
         raise
     raise ModuleNotFoundError(
-        "rqfast.observe.otel needs opentelemetry-api: pip install '.[otel]' in rqfast's clone", name=_error.name
+        f"rqfast.observe.otel needs opentelemetry-api; {how_to_install('otel')}", name=_error.name
     ) from None
 
 from ..hooks import Event, Hooks, Sending

@@ -18,6 +18,8 @@ from itertools import accumulate
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from ..extras import how_to_install
+
 try:
     from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
     from prometheus_client.registry import REGISTRY, Collector, CollectorRegistry
@@ -25,7 +27,7 @@ except ModuleNotFoundError as _error:
     if (_error.name or "").partition(".")[0] != "prometheus_client":
         raise
     raise ModuleNotFoundError(
-        "rqfast.observe.prometheus needs prometheus-client: pip install '.[prometheus]' in rqfast's clone",
+        f"rqfast.observe.prometheus needs prometheus-client; {how_to_install('prometheus')}",
         name=_error.name,
     ) from None
 

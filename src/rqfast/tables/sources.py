@@ -10,6 +10,7 @@ from importlib.util import find_spec
 from typing import Any
 
 from ..errors import ConfigError
+from ..extras import how_to_install
 from ..json_forms import fields_of, is_kind, record
 from .pieces import Column, Piece
 
@@ -38,7 +39,7 @@ def table_reader(kind: type) -> TableReader | None:
         return None
     if find_spec("polars"):
         return _reader("polars", "read_frame")
-    raise ConfigError(f"reading a {kind.__name__} needs pyarrow; run pip install 'rqfast[arrow]'")
+    raise ConfigError(f"reading a {kind.__name__} needs pyarrow; {how_to_install('arrow')}")
 
 
 def _reader(library: str, name: str) -> TableReader:

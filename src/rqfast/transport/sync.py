@@ -804,7 +804,7 @@ class Transport(Generic[T], metaclass=TransportType):
         Args:
             name: The name of the schedule, 1 to 1,024 bytes in UTF-8.
             when: A cron expression such as "0 2 * * *", or a timedelta, which must be whole seconds. Cron expressions
-                need `pip install '.[schedules]'` in rqfast's clone, here and in the workers.
+                need the extra `schedules`, here and in the workers.
             group_id: The group of the messages. Runs wait for each other, like all messages of a group.
             event: Any JSON value, as in `publish`.
             tz: The time zone of the cron expression, such as "Europe/Madrid" or a ZoneInfo. By default UTC.

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, TypeAlias
 import typer
 
 from ...errors import ConfigError
+from ...extras import how_to_install
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
@@ -23,9 +24,7 @@ def serve_metrics(port: int, make_registry: Callable[[], CollectorRegistry]) -> 
         registry = make_registry()
         from prometheus_client import start_http_server
     except ModuleNotFoundError as error:
-        raise ConfigError(
-            "--metrics-port needs prometheus-client: pip install '.[prometheus]' in rqfast's clone"
-        ) from error
+        raise ConfigError(f"--metrics-port needs prometheus-client; {how_to_install('prometheus')}") from error
     try:
         start_http_server(port, addr="127.0.0.1", registry=registry)
     except OSError as error:

@@ -10,6 +10,7 @@ from typing import IO, Any
 
 from ...._core import row_json
 from ....errors import ConfigError
+from ....extras import how_to_install
 from ....json_forms import plain_row
 from ....tables.pieces import Piece
 from ....text import listed
@@ -40,7 +41,7 @@ class TableFile:
         """Yield the rows. The last item of a record has the values of the fields that were named."""
         name = NAMES[self._format]
         if find_spec("pyarrow") is None:
-            raise ConfigError(f"{self._source.label} is {name}, which needs pyarrow; run pip install 'rqfast[arrow]'")
+            raise ConfigError(f"{self._source.label} is {name}, which needs pyarrow; {how_to_install('arrow')}")
         import pyarrow as pa
 
         last, size, failure = 0, 0, None
