@@ -31,9 +31,9 @@ async def in_tasks(url):
     async with rqfast.connect_async(url) as queue:
         lease = await queue.claim(ack=await queue.claim())
         assert lease.event == 3 and await queue.claim(ack=lease) is None
-        await queue.publish("expires", 0, expires=0.01, delay=60)
+        await queue.publish("expires", 0, expires=0.01)
         while not await queue.dead_letters():
-            assert await queue.claim(wait=0.05) is None
+            assert await queue.claim(prefix="other", wait=0.05) is None
 
         await queue.publish("b", 4)
         worker, events = rqfast.Worker(url, visibility=3), []
