@@ -122,6 +122,7 @@ each_interruption = pytest.mark.parametrize(("name", "steps"), list(itertools.pr
 @each_interruption
 def test_the_queue_works_after_an_interruption(q, clock, name, steps):
     view = interrupt(q, clock, name, steps)
+    assert command(q, "verify").ok
     stats = view.stats()
     assert stats.ready == stats.groups
     if stats.groups == 1:

@@ -125,6 +125,16 @@ iif(paused,{PAUSED},coalesce(
 )}
 
 -- name: group_waits
+-- since: 4.5
+-- A timer that is due frees the groups of a limit whose removal is not finished.
+{found(
+    SELECT g.group_id AS subject, g.waits_for AS a, NULL AS b
+    FROM {groups} g INDEXED BY {g_wait}
+    WHERE {waits_in_vain}
+        AND NOT EXISTS(SELECT 1 FROM {ended} e, {state} s WHERE e.prefix=g.waits_for AND s.next_timer<=s.t)
+)}
+
+-- name: group_waits_before
 -- since: 4
 -- Such a group would wait forever.
 {found(
