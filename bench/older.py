@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sqlite3
 import subprocess
 import sys
@@ -22,10 +23,10 @@ class Older(NamedTuple):
     source: Path
 
 
-def build(revision: str) -> Older:
-    """Unpack and compile a commit, unless that was done before."""
+def build(revision: str, *, optimized: bool = True) -> Older:
+    """Unpack and compile a commit, unless that was done before. Tests need no optimizer, which takes a minute."""
     commit = _run(ROOT, "git", "rev-parse", "--verify", "--end-of-options", f"{revision}^{{commit}}").decode()[:12]
-    folder = ROOT / "build" / "older" / commit
+    folder = ROOT / "build" / "older" / (commit if optimized else f"{commit}-O0")
     built = folder / f"built-{sys.implementation.cache_tag}"
     folder.mkdir(parents=True, exist_ok=True)
     # Tests in several processes need the same commit. SQLite has a lock on every platform.
@@ -34,13 +35,15 @@ def build(revision: str) -> Older:
         if not built.exists():
             print(f"Building {revision} in {folder} ...", file=sys.stderr)
             _run(folder, "tar", "-xf", "-", data=_run(ROOT, "git", "archive", commit))
-            _run(folder, sys.executable, "setup.py", "build_ext", "--inplace")
+            flags = {} if optimized else {"CFLAGS": "-O0"}
+            _run(folder, sys.executable, "setup.py", "build_ext", "--inplace", variables=flags)
             built.touch()
     return Older(commit[:7], folder / "src")
 
 
-def _run(folder: Path, *command: str, data: bytes = b"") -> bytes:
-    done = subprocess.run(command, cwd=folder, input=data, capture_output=True, check=False)
+def _run(folder: Path, *command: str, data: bytes = b"", variables: dict[str, str] | None = None) -> bytes:
+    environment = os.environ | (variables or {})
+    done = subprocess.run(command, cwd=folder, env=environment, input=data, capture_output=True, check=False)
     if done.returncode:
         reason = done.stderr.decode(errors="replace")[-2000:]
         raise pytest.UsageError(f"--against must name a commit that builds. `{' '.join(command)}` failed: {reason}")

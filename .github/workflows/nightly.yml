@@ -38,6 +38,8 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+          # Some tests build earlier releases, and run their workers next to new ones.
+          fetch-depth: 0
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: "3.13"
@@ -60,7 +62,7 @@ jobs:
           container=$(docker create rqlite/rqlite:10.2.7)
           sudo docker cp "$container:/bin/rqlited" /usr/local/bin/rqlited-next
           docker rm "$container"
-      - run: python -m pip install ".[cli,test,harel]"
+      - run: python -m pip install "setuptools>=80" "Cython>=3.3,<4" ".[cli,test,harel]"
       - run: python -m pytest -n 4 --dist worksteal
       - run: python -m tests.soak --minutes 20 --hub
 

@@ -1,4 +1,4 @@
-"""A program that runs with 60f7fc7 and with this version. PYTHONPATH decides which one it imports.
+"""A program that runs with each release since 60f7fc7 and with this version. PYTHONPATH decides which one it imports.
 
 Usage: released_worker.py URL QUEUE FOLDER NAME OPTIONS. Without NAME and OPTIONS, it creates the queue and its limits.
 """

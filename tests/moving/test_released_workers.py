@@ -1,4 +1,4 @@
-"""Workers of the release 60f7fc7 and of this version share a queue with limits, and some of them are killed."""
+"""Workers of a release and of this version share a queue with limits, and some of them are killed."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ from tests.moving import released_worker
 from tests.moving.released_worker import RATE, RUNNING, clock_of
 from tests.subscriptions.place import Place
 
-RELEASE = "60f7fc7"
+# The version of the tables that each release creates.
+RELEASES = {"60f7fc7": (4, 1), "c8c9c74": (4, 5)}
 ROOT = Path(__file__).parents[2]
 SECONDS = 40.0
 
@@ -40,13 +41,18 @@ def source_of(release):
         pytest.skip(f"git does not have the commit {release}")
     from bench.older import build
 
-    return build(release).source
+    return build(release, optimized=False).source
+
+
+@pytest.fixture(scope="module", params=RELEASES)
+def release(request):
+    return request.param
 
 
 @pytest.fixture(scope="module")
-def sources():
+def sources(release):
     """The folder with the package of each version."""
-    return {"old": source_of(RELEASE), "new": Path(rqfast.__file__).parents[1]}
+    return {"old": source_of(release), "new": Path(rqfast.__file__).parents[1]}
 
 
 @pytest.fixture(params=["embedded", pytest.param("one node", marks=pytest.mark.cluster("one node"))])
@@ -207,15 +213,15 @@ def check_repetitions(notes, killed):
     assert repeated == killed
 
 
-def test_both_versions_share_a_queue_with_limits_and_crashes(fleet):
+def test_both_versions_share_a_queue_with_limits_and_crashes(fleet, release):
     fleet.create_with_the_release()
     fleet.start(old1={})
-    assert fleet.revision() == (4, 1)
+    assert fleet.revision() == RELEASES[release]
 
     # The new version upgrades the tables while the old worker runs.
     fleet.start(new1={}, new2={"prefetch": 20})
     upgraded = fleet.revision()
-    assert upgraded >= (4, 3)
+    assert upgraded >= max(RELEASES.values())
     fleet.connect()
     fleet.kill("new1")
     fleet.finish_period()
@@ -301,7 +307,7 @@ with rqfast.connect({url!r}) as queue, contextlib.closing(sqlite3.connect({url!r
     with contextlib.suppress(rqfast.RqfastError):
         queue.limit("a/", None)
     db.execute("DROP TRIGGER interrupt")
-    assert len(queue.claim_many(limit=5000)) < 5000
+    assert db.execute("SELECT 1 FROM groups WHERE waits_for IS NOT NULL").fetchall()
 """
     subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": str(sources["old"])}, check=True)
     with rqfast.connect(url) as queue:

@@ -14,7 +14,17 @@ from rqfast.sql.objects import CURRENT, Version
 from tests.cli.command import call
 from tests.cluster import Cluster
 from tests.moving.stored import RELEASED, unpack
-from tests.moving.stored.write import EVENT, HEADERS, HOUR, QUEUES, REVISED, WRITTEN_AT
+from tests.moving.stored.write import (
+    EVENT,
+    HEADERS,
+    HOUR,
+    LARGE_EVENT,
+    QUEUES,
+    REVISED,
+    UNFINISHED,
+    WAITING_GROUPS,
+    WRITTEN_AT,
+)
 
 pytestmark = pytest.mark.parametrize("version", RELEASED, ids=str)
 
@@ -114,6 +124,26 @@ def open_and_drain_revised(url: str) -> None:
         assert drain(queue) == {"failing": [(0, 1)]}
 
 
+def open_and_drain_unfinished(url: str) -> None:
+    now = WRITTEN_AT
+    with rqfast.connect(url, queue=UNFINISHED, create=False, clock=lambda: now) as queue:
+        queue.publish_many([("imported", number) for number in range(21)], resume="import")
+        freed = []
+        while leases := queue.claim_many(limit=WAITING_GROUPS) or queue.claim_many():
+            freed += [lease.group_id for lease in leases]
+            queue.ack_many(leases)
+        assert sorted(freed) == sorted(f"freed/{number}" for number in range(WAITING_GROUPS))
+        now += HOUR + 1
+        imported = [*((number, 2) for number in range(20)), (20, 1)]
+        assert drain(queue) == {"imported": imported, "compressed": [(LARGE_EVENT, 1)]}
+        # It has crashed while it ran alone, so no handler gets it again.
+        queue.resume("crashing")
+        worker = rqfast.Worker(url, queue=UNFINISHED, clock=lambda: now)
+        worker.subscriber(group="crashing", max_attempts=2, dead_letter=True)(lambda event: None)
+        assert worker.run(burst=True).acked == 0
+        assert [one.group_id for one in queue.dead_letters()] == ["crashing"]
+
+
 def versions(file: str) -> set[Version]:
     return {Version(*row[1:]) for row in sql(file, "SELECT * FROM rqfast_schema")}
 
@@ -126,6 +156,8 @@ def test_an_upgrade_reaches_the_current_version_and_keeps_the_state_of_revision_
         f"SELECT seq, retried FROM rqfast_{REVISED}_messages WHERE retried",
         f"SELECT group_id, asked FROM rqfast_{REVISED}_groups WHERE asked",
     ]
+    if version >= Version(4, 5):
+        reads += [f"SELECT * FROM rqfast_{UNFINISHED}_{table}" for table in ("imports", "trials", "followers", "ended")]
     before = {read: sql(file, read) for read in reads if version >= Version(4, 1)}
     assert all(before.values()) and versions(file) == {version}
     assert call("schema", "upgrade", "--url", file).ok
@@ -140,6 +172,8 @@ def test_a_file_is_opened_and_drained(file: str, version: Version) -> None:
         open_and_drain(file, name, version.number)
     if version >= Version(4, 1):
         open_and_drain_revised(file)
+    if version >= Version(4, 5):
+        open_and_drain_unfinished(file)
     assert sql(file, "SELECT * FROM rqfast_paused") == [("mail",)]
     assert versions(file) == {CURRENT}
     assert call("verify", "--url", file).ok
@@ -158,6 +192,8 @@ def test_a_server_is_checked_opened_and_drained(file: str, version: Version) -> 
             open_and_drain(cluster.url, name, version.number)
         if version >= Version(4, 1):
             open_and_drain_revised(cluster.url)
+        if version >= Version(4, 5):
+            open_and_drain_unfinished(cluster.url)
         assert call("verify", "--url", cluster.url).ok
 
 

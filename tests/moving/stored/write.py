@@ -1,19 +1,21 @@
 """Write a database with every kind of state that the installed rqfast knows, for `test_stored.py`.
 
-    python tests/moving/stored/write.py tests/moving/stored/version-4.1.db.gz
+    python tests/moving/stored/write.py tests/moving/stored/version-4.5.db.gz
 
 Add a file for each released version of the tables, and never write one again. The commits that wrote them:
-1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64, 4.1 60f7fc7.
+1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64, 4.1 60f7fc7, 4.5 c8c9c74.
 """
 
 from __future__ import annotations
 
 import asyncio
 import gzip
+import multiprocessing
+import os
 import sqlite3
 import sys
 import tempfile
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -26,6 +28,10 @@ HOUR = 3600
 QUEUES = (None, "orders")
 # This queue has the state that revision 1 added.
 REVISED = "revised"
+# This queue has the state that revisions 2 to 5 added.
+UNFINISHED = "unfinished"
+LARGE_EVENT = "compressible " * 1000
+WAITING_GROUPS = 5000
 HEADERS: dict[str, Any] = {"city": "Zürich", "count": 3, "urgent": False}
 EVENT = {"text": 'it\'s "quoted" ✓', "numbers": [2**62, -0.25], "nothing": None}
 
@@ -96,6 +102,42 @@ def fill_revised(path: Path) -> None:
         assert queue.claim(wait=1) is None
 
 
+def fill_unfinished(path: Path) -> None:
+    """Leave an import, a compressed event, a long run, a crash in a last attempt, and a limit that is half removed."""
+    with (
+        rqfast.connect(path, queue=UNFINISHED, compress=True, clock=lambda: WRITTEN_AT) as queue,
+        closing(sqlite3.connect(path)) as db,
+    ):
+        queue.publish("crashing", 0)
+        for _ in range(2):
+            process = multiprocessing.get_context("spawn").Process(target=crash, args=[path])
+            process.start()
+            process.join()
+            queue.release("crashing")
+        queue.pause("crashing")
+        queue.publish_many([("imported", number) for number in range(20)], resume="import")
+        queue.claim_run("writer", HOUR, 20)
+        queue.publish("compressed", LARGE_EVENT, delay=HOUR)
+        queue.limit("freed/", running=1)
+        queue.publish_many((f"freed/{number}", 0) for number in range(WAITING_GROUPS))
+        running = queue.claim()
+        assert queue.claim() is None
+        queue.nack(running)
+        db.execute(
+            f"CREATE TRIGGER interrupt AFTER INSERT ON rqfast_{UNFINISHED}_lane "
+            f"WHEN NOT EXISTS(SELECT 1 FROM rqfast_{UNFINISHED}_limits) BEGIN SELECT RAISE(ABORT,'interrupted'); END"
+        )
+        with suppress(rqfast.RqfastError):
+            queue.limit("freed/", None)
+        db.execute("DROP TRIGGER interrupt")
+
+
+def crash(path: Path) -> None:
+    worker = rqfast.Worker(str(path), queue=UNFINISHED, clock=lambda: WRITTEN_AT)
+    worker.subscriber(group="crashing", max_attempts=2, dead_letter=True)(lambda event: os._exit(1))
+    worker.run(burst=True)
+
+
 async def copy_with_a_worker(path: Path, copy: Path) -> None:
     """Copy the database while a worker runs. Its handler has left a dead letter with a traceback."""
     worker = rqfast.Worker(str(path), queue=REVISED, name="writer", clock=lambda: WRITTEN_AT)
@@ -130,6 +172,7 @@ def write(target: Path) -> None:
                 fill(queue)
                 queue.pause()
         fill_revised(path)
+        fill_unfinished(path)
         asyncio.run(copy_with_a_worker(path, copy))
         target.write_bytes(gzip.compress(copy.read_bytes(), mtime=0))
 
