@@ -162,10 +162,45 @@ jobs:
       - run: python -m pip install "$(echo dist/*.tar.gz)[cli,test]"
       - run: python -m pytest -n 3 --dist worksteal
 
+  # These tests mount small file systems, which only root can do. The other jobs skip them.
+  full-disk:
+    needs: sdist
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    env:
+      RQFAST_RQLITED: /tmp/rqlite/rqlited
+    steps:
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: "3.13"
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: sdist
+          path: dist
+      - name: Take rqlited out of its image
+        env:
+          IMAGE: rqlite/rqlite:10.2.7
+        run: |
+          sudo apt-get update -q
+          sudo apt-get install -qy musl
+          mkdir -p /tmp/rqlite
+          container=$(docker create "$IMAGE")
+          docker cp "$container:/bin/rqlited" "$RQFAST_RQLITED"
+          docker rm "$container"
+          "$RQFAST_RQLITED" -version
+      - run: tar -xzf dist/*.tar.gz --strip-components=1
+      - run: python -m pip install "$(echo dist/*.tar.gz)[cli,test]"
+      - name: Run each module that mounts a disk, as root
+        run: |
+          mapfile -t modules < <(grep -rl --include='test_*.py' small_disk tests)
+          sudo --preserve-env=RQFAST_RQLITED "$(command -v python)" -m pytest "${modules[@]}" | tee tests.log
+      - name: Fail if one was skipped
+        run: test "$(grep -cE '^SKIPPED.*(small disk|no rqlited)' tests.log)" = 0
+
   # Branch rules only need to require this job.
   check:
     if: always()
-    needs: [sdist, checks, embedded, oldest-dependencies, audit, cluster]
+    needs: [sdist, checks, embedded, oldest-dependencies, audit, cluster, full-disk]
     runs-on: ubuntu-latest
     timeout-minutes: 5
     steps:
