@@ -12,14 +12,14 @@ import pytest
 
 from tests.cluster import find_rqlited
 
-from .best import Best
-from .compare import Comparison
-from .machine import describe, pin_clients, syncs_per_second
-from .older import Older, build
-from .report import Report
-from .results import Results
-from .servers import CurrentServer, Server
-from .sizes import FULL, NORMAL, QUICK, Sizes
+from .harness.best import Best
+from .harness.compare import Comparison
+from .harness.machine import describe, pin_clients, syncs_per_second
+from .harness.older import Older, build
+from .harness.report import Report
+from .harness.results import Results
+from .harness.servers import CurrentServer, Server
+from .harness.sizes import FULL, NORMAL, QUICK, Sizes
 
 # The places by their number of nodes, in the order in which they run.
 NAMES = {1: "1-node", 3: "3-nodes", 0: "file"}

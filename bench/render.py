@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from statistics import median
 
-from . import charts
-from .compare import PER_SECOND
-from .report import NO_DIFFERENCE, Row, digits, spread_text
-from .results import Results
+from .harness import charts
+from .harness.compare import PER_SECOND
+from .harness.report import NO_DIFFERENCE, Row, digits, spread_text
+from .harness.results import Results
 
 ROOT = Path(__file__).parents[1]
 START, END = "<!-- make bench writes this table -->", "<!-- end of the table -->"
@@ -66,10 +66,10 @@ NOTES = {
     "time begins.",
     "scale": "The worker's rates in this table begin with its first message.",
     "embedded": "The *bare INSERT* writes to a table without an index, with the same commits.",
-    "latency": "The *bare POST* (`bench/bare.py`) sends rqfast's statements over aiohttp. That row compares times.",
-    "core": "The *floor* is what the event loop needs to await a future. The *coalescer* (`bench/coalescer.py`) "
+    "latency": "The *bare POST* (`bench/sides/bare.py`) sends rqfast's statements over aiohttp. That row compares times.",
+    "core": "The *floor* is what the event loop needs to await a future. The *coalescer* (`bench/sides/coalescer.py`) "
     "batches publishes,\nwithout checks, retries or timeouts.",
-    "publish": "*raw* (`bench/raw.py`) sends ready-made requests over plain sockets. *httpx* is the pure-Python "
+    "publish": "*raw* (`bench/sides/raw.py`) sends ready-made requests over plain sockets. *httpx* is the pure-Python "
     "transport with tasks.",
 }
 # The axes of each kind of chart, and the factor for its values.

@@ -13,11 +13,11 @@ import pytest
 
 from rqfast import connect
 
-from .compare import PER_SECOND
-from .machine import on_all_cores
-from .measure import quantile
-from .report import Report, Row
-from .sizes import Sizes
+from .harness.compare import PER_SECOND
+from .harness.machine import on_all_cores
+from .harness.measure import quantile
+from .harness.report import Report, Row
+from .harness.sizes import Sizes
 
 pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="embedded"), pytest.mark.timeout(300)]
 

@@ -14,15 +14,15 @@ import pytest
 from rqfast import connect, connect_async
 from rqfast._core import decode_reply, result_rows
 
-from .bare import HEADERS
-from .claims import BLOCKS
-from .coalescer import Coalescer
-from .floor import cpu_of_futures
-from .program import Lane, publish_of, texts_of
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
-from .workload import VISIBILITY, Work, check_published, check_worked, fill, queue_on
+from .harness.claims import BLOCKS
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import VISIBILITY, Work, check_published, check_worked, fill, queue_on
+from .sides.bare import HEADERS
+from .sides.coalescer import Coalescer
+from .sides.floor import cpu_of_futures
+from .sides.program import Lane, publish_of, texts_of
 
 pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="core"), pytest.mark.timeout(600)]
 

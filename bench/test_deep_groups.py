@@ -8,15 +8,15 @@ from importlib.util import find_spec
 
 import pytest
 
-from .compare import Comparison
-from .launch import Program
-from .measure import Cost
-from .older import Older
+from .harness.compare import Comparison
+from .harness.launch import Program
+from .harness.measure import Cost
+from .harness.older import Older
+from .harness.report import Report
+from .harness.servers import Server
+from .harness.sizes import Sizes
 from .peers.redis_streams import RedisStreams
 from .programs import deep_groups
-from .report import Report
-from .servers import Server
-from .sizes import Sizes
 from .test_peers import available
 
 pytestmark = [pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]

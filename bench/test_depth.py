@@ -11,14 +11,14 @@ import pytest
 
 from rqfast import connect_async
 
-from . import plain
-from .claims import add_claims, claims_in_turn
-from .measure import quantile
+from .harness.claims import add_claims, claims_in_turn
+from .harness.measure import quantile
+from .harness.report import Report
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import VISIBILITY, Work, fill, queue_on
 from .reference import AsyncRqliteTransport
-from .report import Report
-from .servers import Server
-from .sizes import Sizes
-from .workload import VISIBILITY, Work, fill, queue_on
+from .sides import plain
 
 pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="depth"), pytest.mark.timeout(900)]
 

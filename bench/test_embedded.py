@@ -17,10 +17,10 @@ import pytest
 
 from rqfast import connect
 
-from .compare import PER_SECOND
-from .report import Report, Row
-from .sizes import Sizes
-from .workload import VISIBILITY, Work
+from .harness.compare import PER_SECOND
+from .harness.report import Report, Row
+from .harness.sizes import Sizes
+from .harness.workload import VISIBILITY, Work
 
 pytestmark = [pytest.mark.benchmark(group="embedded"), pytest.mark.timeout(300)]
 

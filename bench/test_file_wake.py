@@ -19,13 +19,13 @@ import pytest
 
 import rqfast
 
-from .machine import on_all_cores
+from .harness.machine import on_all_cores
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
 from .programs import waiting
 from .programs.job import PREFIX
 from .programs.workers import INBOX, TABLE
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
 
 pytestmark = [pytest.mark.only(0), pytest.mark.benchmark(group="idle"), pytest.mark.timeout(300)]
 ON_FILES_TOO = True

@@ -6,13 +6,13 @@ from functools import partial
 
 import pytest
 
-from .compare import LEGACY, Comparison
-from .launch import Program
-from .machine import on_all_cores
-from .older import Older
+from .harness.compare import LEGACY, Comparison
+from .harness.launch import Program
+from .harness.machine import on_all_cores
+from .harness.older import Older
+from .harness.servers import Server
+from .harness.sizes import Sizes
 from .programs import fleet
-from .servers import Server
-from .sizes import Sizes
 
 pytestmark = [pytest.mark.benchmark(group="fleet"), pytest.mark.timeout(900)]
 

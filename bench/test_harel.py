@@ -11,11 +11,11 @@ import pytest
 from rqfast import connect
 from tests.plain import first_node
 
-from .compare import RQFAST, add_rates, rounds_of
-from .measure import Cost
-from .report import Report
-from .servers import Server
-from .sizes import Sizes
+from .harness.compare import RQFAST, add_rates, rounds_of
+from .harness.measure import Cost
+from .harness.report import Report
+from .harness.servers import Server
+from .harness.sizes import Sizes
 
 pytest.importorskip("harel", reason="harel is not installed: pip install '.[harel]'")
 

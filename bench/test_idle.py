@@ -10,12 +10,12 @@ import pytest
 
 from rqfast import connect_async
 
-from .bare import callers_on
-from .claims import MS, blocks_of
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
-from .workload import VISIBILITY, queue_on
+from .harness.claims import MS, blocks_of
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import VISIBILITY, queue_on
+from .sides.bare import callers_on
 
 pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="idle"), pytest.mark.timeout(300)]
 

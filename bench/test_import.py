@@ -14,13 +14,13 @@ import pytest
 
 from rqfast.sql import Statements
 
-from . import ours
-from .compare import PER_SECOND, RQFAST, rounds_of
-from .measure import Cost, measured, stopwatch
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
-from .workload import TEXT, Work, queue_on
+from .harness.compare import PER_SECOND, RQFAST, rounds_of
+from .harness.measure import Cost, measured, stopwatch
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import TEXT, Work, queue_on
+from .sides import ours
 
 pytestmark = [pytest.mark.benchmark(group="import", timer=stopwatch), pytest.mark.timeout(900)]
 

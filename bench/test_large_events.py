@@ -7,12 +7,12 @@ from typing import NamedTuple
 
 import pytest
 
-from .compare import Comparison
-from .launch import Program
-from .older import Older
+from .harness.compare import Comparison
+from .harness.launch import Program
+from .harness.older import Older
+from .harness.servers import Server
+from .harness.sizes import Sizes
 from .programs import orders
-from .servers import Server
-from .sizes import Sizes
 
 pytestmark = [pytest.mark.against, pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
 ON_FILES_TOO = True

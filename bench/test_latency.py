@@ -11,13 +11,13 @@ import pytest
 
 from rqfast import connect, connect_async
 
-from .bare import callers_on
-from .claims import MS, blocks_of
-from .measure import quantile
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
-from .workload import Work, queue_on
+from .harness.claims import MS, blocks_of
+from .harness.measure import quantile
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import Work, queue_on
+from .sides.bare import callers_on
 
 pytestmark = [pytest.mark.benchmark(group="latency"), pytest.mark.timeout(300)]
 

@@ -8,13 +8,13 @@ import pytest
 
 from rqfast import connect
 
-from . import ours
-from .compare import RQFAST, add_rates, rounds_of
-from .measure import Cost, stopwatch
-from .report import Report
-from .servers import Server
-from .sizes import Sizes
-from .workload import Work, fill, queue_on
+from .harness.compare import RQFAST, add_rates, rounds_of
+from .harness.measure import Cost, stopwatch
+from .harness.report import Report
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import Work, fill, queue_on
+from .sides import ours
 
 pytestmark = [pytest.mark.full(3), pytest.mark.benchmark(group="limits", timer=stopwatch), pytest.mark.timeout(900)]
 

@@ -16,12 +16,12 @@ import pytest
 import rqfast
 from rqfast.testing import Clock
 
-from .claims import MS, WARM, add_claims
-from .launch import CURRENT, ROOT
-from .older import Older
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
+from .harness.claims import MS, WARM, add_claims
+from .harness.launch import CURRENT, ROOT
+from .harness.older import Older
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
 
 GROUP = "looking"
 pytestmark = [pytest.mark.only(0, 1), pytest.mark.benchmark(group=GROUP), pytest.mark.timeout(1800)]
@@ -41,7 +41,7 @@ def fill(queue: Queue, clock: Clock, groups: int) -> None:
 
 
 def look(source: Path, server: Server, clock: Clock, what: str) -> tuple[float, Any]:
-    command = [sys.executable, "-m", "bench.looking", server.url, "large", str(clock()), what]
+    command = [sys.executable, "-m", "bench.programs.looking", server.url, "large", str(clock()), what]
     output = subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(source)})
     seconds, figures = json.loads(output)
     return seconds * MS, figures

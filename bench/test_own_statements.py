@@ -12,12 +12,12 @@ import pytest
 
 from rqfast import StatementError, connect_async
 
-from .compare import RQFAST, add_rates, rounds_of
-from .measure import Cost
-from .report import Report
-from .servers import Server
-from .sizes import Sizes
-from .workload import TEXT, queue_on
+from .harness.compare import RQFAST, add_rates, rounds_of
+from .harness.measure import Cost
+from .harness.report import Report
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import TEXT, queue_on
 
 pytestmark = [pytest.mark.full(0, 3), pytest.mark.benchmark(group="own statements"), pytest.mark.timeout(900)]
 

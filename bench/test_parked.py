@@ -14,11 +14,11 @@ import pytest
 from rqfast import Message, connect_async
 from tests.cluster import find_rqlited, wait_until
 
-from .claims import add_claims, claims_in_turn
-from .report import Report
-from .servers import Server, running
-from .sizes import Sizes
-from .workload import VISIBILITY, Work, queue_on
+from .harness.claims import add_claims, claims_in_turn
+from .harness.report import Report
+from .harness.servers import Server, running
+from .harness.sizes import Sizes
+from .harness.workload import VISIBILITY, Work, queue_on
 
 pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="parked"), pytest.mark.timeout(900)]
 

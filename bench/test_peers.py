@@ -8,16 +8,16 @@ from typing import Any
 
 import pytest
 
-from .compare import PER_SECOND
-from .machine import SERVER_CORE, cores
+from .harness.compare import PER_SECOND
+from .harness.machine import SERVER_CORE, cores
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
 from .peers import huey, jetstream, litequeue, persist_queue, procrastinate, redis_streams, rqfast
 from .peers.peer import Missing, Peer
 from .peers.pinning import pin_process
 from .peers.rounds import Work, by_64_callers, in_64, in_500, one_by_one, run
 from .peers.servers import started
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
 
 # The warnings of other packages must not end a run.
 pytestmark = [pytest.mark.benchmark(group="peers"), pytest.mark.timeout(600), pytest.mark.filterwarnings("ignore")]

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from .compare import Comparison, Sides
-from .launch import Program
-from .memory import STATUS
-from .older import Older
+from .harness.compare import Comparison, Sides
+from .harness.launch import Program
+from .harness.older import Older
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
 from .programs import single
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
+from .programs.memory import STATUS
 
 pytestmark = [pytest.mark.benchmark(group="producers"), pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
@@ -45,7 +45,14 @@ def test_producers(comparison: Comparison, server: Server, sizes: Sizes, older: 
 def test_buffer(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
     def measure(size: int) -> float:
         server.drop(None)
-        command = [sys.executable, "-m", "bench.buffer", server.url, str(size), str(sizes.scaled(200_000_000 // size))]
+        command = [
+            sys.executable,
+            "-m",
+            "bench.programs.buffer",
+            server.url,
+            str(size),
+            str(sizes.scaled(200_000_000 // size)),
+        ]
         return int(subprocess.check_output(command)) / 1e6
 
     for size, peak in benchmark.pedantic(lambda: [(one, measure(one)) for one in (1000, 990_000)], rounds=1):

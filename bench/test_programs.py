@@ -8,14 +8,14 @@ from typing import NamedTuple
 
 import pytest
 
-from . import plain
-from .compare import LEGACY, Comparison
-from .launch import Program
-from .measure import Cost
-from .older import Older
+from .harness.compare import LEGACY, Comparison
+from .harness.launch import Program
+from .harness.measure import Cost
+from .harness.older import Older
+from .harness.servers import Server
+from .harness.sizes import Sizes
 from .programs import legacy, single
-from .servers import Server
-from .sizes import Sizes
+from .sides import plain
 
 pytestmark = [pytest.mark.benchmark(group="programs"), pytest.mark.timeout(900)]
 ON_FILES_TOO = True

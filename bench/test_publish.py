@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from . import bare, ours, plain, raw
-from .best import Best
-from .compare import PER_SECOND, RQFAST, add_rates, rounds_of
-from .measure import Cost, stopwatch
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
-from .workload import Work, queue_on
+from .harness.best import Best
+from .harness.compare import PER_SECOND, RQFAST, add_rates, rounds_of
+from .harness.measure import Cost, stopwatch
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import Work, queue_on
+from .sides import bare, ours, plain, raw
 
 pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="publish", timer=stopwatch), pytest.mark.timeout(900)]
 

@@ -14,13 +14,13 @@ from pytest_benchmark.fixture import BenchmarkFixture
 from rqfast import connect
 from tests.cluster import NO_SERVER, Cluster, find_rqlited
 
-from . import subscribed
-from .compare import RQFAST, add_rates, rounds_of
-from .measure import Cost, stopwatch
-from .report import Report
-from .servers import Server
-from .sizes import Sizes
-from .workload import Work, fill, queue_on
+from .harness.compare import RQFAST, add_rates, rounds_of
+from .harness.measure import Cost, stopwatch
+from .harness.report import Report
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import Work, fill, queue_on
+from .sides import subscribed
 
 LIMIT = 100
 ROUNDS = 5

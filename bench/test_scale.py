@@ -12,11 +12,11 @@ import pytest
 
 import rqfast
 
-from .claims import MS, WARM, add_claims
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
-from .workload import TEXT, queue_on
+from .harness.claims import MS, WARM, add_claims
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import TEXT, queue_on
 
 GROUP = "scale"
 pytestmark = [pytest.mark.full(3), pytest.mark.benchmark(group=GROUP), pytest.mark.timeout(1800)]

@@ -15,12 +15,12 @@ import pytest
 from rqfast import connect
 from tests.cluster import Cluster
 
-from .claims import MS
-from .memory import STATUS
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
-from .workload import Work, queue_on
+from .harness.claims import MS
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import Work, queue_on
+from .programs.memory import STATUS
 
 GROUP = "sizing"
 pytestmark = [pytest.mark.benchmark(group=GROUP), pytest.mark.timeout(300)]
@@ -88,7 +88,7 @@ def test_failover(benchmark: Any, server: Server, report: Report, rounds: int) -
 @pytest.mark.parametrize("resumes", [False, True], ids=["plain", "resume"])
 def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, resumes: bool) -> None:
     def measure(messages: int) -> list[float]:
-        command = [sys.executable, "-m", "bench.memory", server.url, str(messages)]
+        command = [sys.executable, "-m", "bench.programs.memory", server.url, str(messages)]
         command += [f"rows-{messages}"] if resumes else []
         return [int(word) / MIB for word in subprocess.check_output(command).split()]
 

@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from . import ours, plain, subscribed
-from .best import Best
-from .claims import add_claims
-from .compare import RQFAST, add_rates, rounds_of
-from .measure import Cost, stopwatch
-from .report import Report
-from .servers import Server
-from .sizes import Sizes
-from .workload import Work, fill, queue_on
+from .harness.best import Best
+from .harness.claims import add_claims
+from .harness.compare import RQFAST, add_rates, rounds_of
+from .harness.measure import Cost, stopwatch
+from .harness.report import Report
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import Work, fill, queue_on
+from .sides import ours, plain, subscribed
 
 pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="subscriptions"), pytest.mark.timeout(900)]
 

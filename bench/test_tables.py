@@ -12,14 +12,14 @@ from typing import Any
 import pyarrow.parquet as pq
 import pytest
 
-from .compare import Comparison
-from .launch import ROOT, Program
-from .measure import Cost, measured
+from .harness.compare import Comparison
+from .harness.launch import ROOT, Program
+from .harness.measure import Cost, measured
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
+from .harness.workload import Work, check_published, queue_on
 from .programs import tables
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
-from .workload import Work, check_published, queue_on
 
 pytestmark = [
     pytest.mark.only(0, 1),

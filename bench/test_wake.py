@@ -14,11 +14,11 @@ import pytest
 from rqfast import connect_async
 from tests.hub import HubProcess
 
-from .machine import on_all_cores
-from .measure import quantile
-from .report import Report, Row
-from .servers import Server
-from .workload import queue_on
+from .harness.machine import on_all_cores
+from .harness.measure import quantile
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.workload import queue_on
 
 pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="fleet"), pytest.mark.timeout(300)]
 

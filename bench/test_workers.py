@@ -11,15 +11,15 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from .compare import Comparison
-from .launch import CURRENT, ROOT, Program
-from .memory import STATUS
-from .older import Older
+from .harness.compare import Comparison
+from .harness.launch import CURRENT, ROOT, Program
+from .harness.older import Older
+from .harness.report import Report, Row
+from .harness.servers import Server
+from .harness.sizes import Sizes
 from .programs import workers
 from .programs.job import Job
-from .report import Report, Row
-from .servers import Server
-from .sizes import Sizes
+from .programs.memory import STATUS
 
 pytestmark = [pytest.mark.against, pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
@@ -74,7 +74,7 @@ def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, ol
         server.drop(None)
         job = Job(server.url, sizes.scaled(300, server.nodes), 1000, MILLION)
         job.fill()
-        command = [sys.executable, "-m", "bench.worker_memory", server.url, str(job.messages)]
+        command = [sys.executable, "-m", "bench.programs.worker_memory", server.url, str(job.messages)]
         return int(subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(source)})) / 1e6
 
     ours, theirs = benchmark.pedantic(lambda: (measure(CURRENT), measure(older.source)), rounds=1)

@@ -1,4 +1,4 @@
-"""The blocking loops on the pure-Python transport. `bench/plain.py` has those with many callers."""
+"""The blocking loops on the pure-Python transport. `bench/sides/plain.py` has those with many callers."""
 
 from __future__ import annotations
 

@@ -7,9 +7,9 @@ from xml.etree import ElementTree
 import pytest
 
 from bench import render
-from bench.measure import Cost
-from bench.report import Row, costs_of
-from bench.results import Results
+from bench.harness.measure import Cost
+from bench.harness.report import Row, costs_of
+from bench.harness.results import Results
 
 LOOP, WORKER = "`publish` in a blocking loop", "the README's worker"
 ONE, BATCHES = "publish, one by one", "claim and ack, batches of 500"

@@ -39,7 +39,7 @@ def source_of(release):
     find = ["git", "cat-file", "-e", f"{release}^{{commit}}"]
     if not shutil.which("git") or subprocess.run(find, cwd=ROOT, capture_output=True).returncode:
         pytest.skip(f"git does not have the commit {release}")
-    from bench.older import build
+    from bench.harness.older import build
 
     return build(release, optimized=False).source
 

@@ -32,7 +32,7 @@ from rqfast._core import (
 )
 from rqfast.sql import Statements
 
-from .workload import HOLDER, VISIBILITY
+from ..harness.workload import HOLDER, VISIBILITY
 
 __all__ = ["Lane", "Request", "ack_of", "claim_of", "publish_of", "texts_of"]
 

@@ -15,10 +15,10 @@ import aiohttp
 
 from rqfast.backends.rqlite.http import EXECUTE
 
-from .measure import Cost, measured
+from ..harness.measure import Cost, measured
+from ..harness.servers import Server
+from ..harness.workload import Work, check_published, check_worked
 from .program import Lane, ack_of, claim_of, publish_of, texts_of
-from .servers import Server
-from .workload import Work, check_published, check_worked
 
 # Calls in flight. The faster is used.
 CALLERS = (64, 128)

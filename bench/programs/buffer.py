@@ -1,4 +1,4 @@
-"""Print the peak memory of a loop of `publish_soon`: `python -m bench.buffer URL BYTES MESSAGES`."""
+"""Print the peak memory of a loop of `publish_soon`: `python -m bench.programs.buffer URL BYTES MESSAGES`."""
 
 from __future__ import annotations
 

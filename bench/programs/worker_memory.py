@@ -1,4 +1,4 @@
-"""Print the peak memory of the README's worker in bytes: `python -m bench.worker_memory URL MESSAGES`."""
+"""Print the peak memory of the README's worker in bytes: `python -m bench.programs.worker_memory URL MESSAGES`."""
 
 from __future__ import annotations
 

@@ -16,9 +16,9 @@ import orjson
 from rqfast._core import StatementTexts
 from rqfast.backends.rqlite.http import EXECUTE
 
+from ..harness.servers import Server
 from .bare import HEADERS
 from .program import Lane, publish_of, texts_of
-from .servers import Server
 
 MAX_ROWS = 2000
 

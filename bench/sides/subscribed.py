@@ -13,9 +13,9 @@ import orjson
 from rqfast import Column, Context, Inbox, Worker, connect_async
 from rqfast.worker.inbox_source import InboxSource
 
-from .measure import Cost, measured
-from .servers import Server
-from .workload import VISIBILITY, Work, check_worked
+from ..harness.measure import Cost, measured
+from ..harness.servers import Server
+from ..harness.workload import VISIBILITY, Work, check_worked
 
 PIECE = 5000
 PAUSE = 0.001

@@ -15,11 +15,11 @@ from typing import Any, NamedTuple
 
 from rqfast.backends.rqlite.http import EXECUTE
 
-from .measure import Cost, measured
+from ..harness.measure import Cost, measured
+from ..harness.servers import Server
+from ..harness.workload import Work, check_published, check_worked
 from .program import Lane, ack_of, claim_of, publish_of, texts_of
-from .servers import Server
 from .socket_client import Connection, request_of
-from .workload import Work, check_published, check_worked
 
 
 class Shape(NamedTuple):

@@ -13,10 +13,10 @@ from typing import Any, TypeAlias
 
 import orjson
 
-from .measure import Cost, measured
-from .reference import AsyncRqliteTransport, Event
-from .servers import Server
-from .workload import TEXT, VISIBILITY
+from ..harness.measure import Cost, measured
+from ..harness.servers import Server
+from ..harness.workload import TEXT, VISIBILITY
+from ..reference import AsyncRqliteTransport, Event
 
 CALLERS = (1, 8, 64, 256)
 PIECE = 5000

@@ -11,9 +11,9 @@ from typing import Any, TypeAlias
 
 from rqfast import connect, connect_async
 
-from .measure import Cost, measured
-from .servers import Server
-from .workload import VISIBILITY, Work, check_published, check_worked
+from ..harness.measure import Cost, measured
+from ..harness.servers import Server
+from ..harness.workload import VISIBILITY, Work, check_published, check_worked
 
 # One in 16 calls is timed.
 SAMPLED = 16

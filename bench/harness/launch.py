@@ -16,13 +16,13 @@ from typing import Any
 
 import rqfast
 
+from ..programs.job import PREFIX
 from .measure import Cost, measured
-from .programs.job import PREFIX
 from .servers import Server
 from .sizes import Sizes
 from .workload import TEXT, Work, check_published, check_worked
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 CURRENT = Path(rqfast.__file__).parents[1]
 TIMEOUT = 120.0
 

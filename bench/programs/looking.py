@@ -1,6 +1,6 @@
 """Read the numbers of a queue once, with the rqfast on PYTHONPATH. Print the seconds and the figures as JSON.
 
-Usage: python -m bench.looking URL QUEUE NOW stats|scrape
+Usage: python -m bench.programs.looking URL QUEUE NOW stats|scrape
 """
 
 from __future__ import annotations

@@ -1,0 +1,1 @@
+"""Servers, sizes, checks and reports that the benchmarks share."""
