@@ -21,7 +21,7 @@ help:
 	@echo 'make test-windows   the tests of a wheel on Python for Windows, under Wine'
 	@echo 'make test-arm       the tests of the core on aarch64, under qemu-user'
 	@echo 'make bench      all measurements, and docs/benchmarks.md from them; ARGS="--nodes 1": one node only'
-	@echo 'make bench-short    rqfast against the pure-Python transport, in about two minutes'
+	@echo 'make bench-short    rqfast against the pure-Python transport, in about two minutes: pytest bench/'
 	@echo 'make bench-against  the working tree against an older commit: COMMIT=main'
 	@echo 'make lint       ruff and mypy'
 	@echo 'make docs       the pages, built into build/site; a warning fails it'
@@ -70,7 +70,7 @@ bench: build
 	if [ $$status -le 1 ]; then $(BIN)/python -m bench.render build/bench.json || exit; fi; exit $$status
 
 bench-short: build
-	@$(BENCH) bench/test_programs.py -v -k 1-node --rounds 2 $(ARGS)
+	@$(BENCH) bench $(ARGS)
 
 bench-against: build
 	@$(BENCH) bench/test_programs.py bench/test_producers.py bench/test_workers.py bench/test_fleet.py -v -k 'not 4KB' --against=$(COMMIT) $(ARGS)

@@ -4,33 +4,30 @@ from __future__ import annotations
 
 import os
 from collections.abc import Generator, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from rqfast.redaction import redact_url
 from tests.cluster import find_rqlited
 
+from .harness import selection
 from .harness.best import Best
 from .harness.compare import Comparison
+from .harness.link import Delays, milliseconds
 from .harness.machine import describe, pin_clients, syncs_per_second
 from .harness.older import Older, build
-from .harness.report import Report
+from .harness.report import Report, print_tables
 from .harness.results import Results
+from .harness.selection import MARKS, NAMES, SHORT, nodes_of
 from .harness.servers import CurrentServer, Server
 from .harness.sizes import FULL, NORMAL, QUICK, Sizes
+from .harness.target import Target, users_cluster
 
-# The places by their number of nodes, in the order in which they run.
-NAMES = {1: "1-node", 3: "3-nodes", 0: "file"}
-MARKS = (
-    "full(*nodes): runs only with --full. With numbers of nodes, this holds only there. 0 is the SQLite file",
-    "only(*nodes): never runs in other places",
-    "against: runs only with --against",
-    "own_server: gets a new server that nobody uses afterwards, and runs at the end",
-)
+USERS_CLUSTER = pytest.StashKey[Target]()
 
-_report = Report()
 _results = Results()
 _server = CurrentServer()
 
@@ -38,12 +35,15 @@ _server = CurrentServer()
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Options of `pytest bench/`."""
     group = parser.getgroup("rqfast bench")
-    group.addoption("--full", action="store_true", help="add the long sweeps, and use more messages and rounds")
+    group.addoption("--full", action="store_true", help="the long comparisons and sweeps, with more messages")
     group.addoption("--quick", action="store_true", help="tiny sizes: shows that the suite works, measures nothing")
-    group.addoption("--nodes", default="1,3", choices=["1", "3", "1,3"], help="sizes of the clusters to measure on")
-    group.addoption("--rounds", type=int, default=0, help="rounds of each comparison (default: 3 on 1 node, else 2)")
+    group.addoption("--nodes", choices=["1", "3", "1,3"], help="sizes of the clusters (default: 1, in long runs 1,3)")
+    group.addoption("--url", help="compare the transports on this rqlite cluster, in scratch tables")
+    group.addoption("--rtt", type=milliseconds, default=0, metavar="MS", help="round trip between client and node")
+    group.addoption("--node-rtt", type=milliseconds, default=0, metavar="MS", help="round trip between three nodes")
+    group.addoption("--rounds", type=int, default=0, help="rounds of each comparison")
     group.addoption("--against", metavar="COMMIT", help="also run the main programs on this commit, in turns")
-    group.addoption("--results", type=Path, metavar="FILE", help="save the results after each benchmark")
+    group.addoption("--results", type=Path, metavar="FILE", help="run the long comparisons, and save their results")
     group.addoption("--resume", action="store_true", help="run only what is missing or has failed in --results")
 
 
@@ -55,63 +55,62 @@ def pytest_configure(config: pytest.Config) -> None:
     for name in ("RQFAST_HUB", "RQFAST_QUEUE"):
         os.environ.pop(name, None)
     option = config.option
-    # The table of pytest-benchmark would time whole rounds with their set-up.
-    option.benchmark_quiet = not option.full
+    selection.check_options(config)
     if option.against:
         build(option.against)
+    _server.delays = delays = Delays(option.rtt, option.node_rtt)
     _results.machine = describe(find_rqlited())
-    everything = [Path(name).resolve() for name in config.args] == [Path(__file__).parent.resolve()]
-    _results.whole = everything and not (option.quick or option.keyword or option.markexpr) and bool(find_rqlited())
+    if any(delays):
+        _results.machine["round trips"] = f"{delays.client:g} ms added to the node, {delays.nodes:g} ms between nodes"
+    if option.url is not None:
+        stack = ExitStack()
+        config.add_cleanup(stack.close)
+        config.stash[USERS_CLUSTER] = stack.enter_context(users_cluster(option.url, delays))
+        _results.machine |= {"server": redact_url(option.url), "pinning": "NOT pinned", "command": "pytest --url"}
+        return
+    everything = selection.named_paths(config) == {SHORT.parent} and not (option.keyword or option.markexpr)
+    _results.whole = everything and not (option.quick or any(delays)) and bool(find_rqlited())
     if option.resume:
         if option.results is None or not option.results.exists():
             raise pytest.UsageError("--resume needs the file of an earlier run in --results")
         _results.resume(option.results, quick=option.quick)
-    _report.machine = _results.machine
     pin_clients()
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not import the long comparisons for a short run. They need more packages."""
+    is_long = collection_path.name.startswith("test_") and collection_path.resolve() not in {
+        SHORT,
+        *selection.named_paths(config),
+    }
+    return True if is_long and not (selection.is_long_run(config) or config.option.keyword) else None
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Run tests with a server on each cluster size."""
+    config = metafunc.config
     if "server" in metafunc.fixturenames:
-        nodes = [int(size) for size in metafunc.config.getoption("nodes").split(",")]
-        if find_rqlited() is None:
-            nodes = [1]
-        if getattr(metafunc.module, "ON_FILES_TOO", False):
+        nodes = selection.cluster_sizes(config, "1,3")
+        if getattr(metafunc.module, "ON_FILES_TOO", False) and not any(_server.delays):
             nodes.append(0)
-        metafunc.parametrize("server", nodes, ids=[NAMES[n] for n in nodes], indirect=True)
+        metafunc.parametrize("server", nodes, ids=[NAMES[n] + _server.delays.suffix for n in nodes], indirect=True)
+    elif "target" in metafunc.fixturenames and USERS_CLUSTER in config.stash:
+        metafunc.parametrize("target", [0], ids=[config.stash[USERS_CLUSTER].name], indirect=True)
+    elif "target" in metafunc.fixturenames:
+        metafunc.parametrize("target", selection.cluster_sizes(config, "1"), ids=name_of_target, indirect=True)
 
 
-def nodes_of(item: Any) -> int:
-    """Return the number of nodes that a benchmark runs on."""
-    return int(item.callspec.params.get("server", 0)) if hasattr(item, "callspec") else 0
-
-
-def has_older_side(item: pytest.Item) -> bool:
-    """Return whether `--against` applies. A whole normal run compares the commit only on rqlite."""
-    option = item.config.option
-    return bool(option.against and (nodes_of(item) or option.full or not _results.whole))
-
-
-def is_wanted(item: pytest.Item) -> bool:
-    """Return whether its marks and the options let a benchmark run."""
-    nodes = nodes_of(item)
-    if _results.has(item.nodeid) or any(nodes not in mark.args for mark in item.iter_markers("only")):
-        return False
-    if item.get_closest_marker("against") and not has_older_side(item):
-        return False
-    return item.config.option.full or all(mark.args and nodes not in mark.args for mark in item.iter_markers("full"))
+def name_of_target(nodes: int) -> str:
+    """Return the name of a place. The plugin compares only entries of the same name."""
+    return (NAMES[nodes] if find_rqlited() else "dev-server") + _server.delays.suffix
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Sort by place, so that each server starts once. The ordinary programs get it first, while it is new."""
-
-    def order(item: pytest.Item) -> tuple[bool, int, bool]:
-        last = item.get_closest_marker("own_server") is not None
-        return last, list(NAMES).index(nodes_of(item)), item.path.name != "test_programs.py"
-
-    config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
-    items[:] = sorted(filter(is_wanted, items), key=order)
+    """Keep the benchmarks that the command line asks for."""
+    wanted = [item for item in selection.select(config, items, _results.whole) if not _results.has(item.nodeid)]
+    config.hook.pytest_deselected(items=[item for item in items if item not in wanted])
+    items[:] = wanted
     _results.expect(item.nodeid for item in items)
 
 
@@ -120,8 +119,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
     """Save the results so far. After a failure, replace the server, because it may be the cause."""
     result = yield
     if result.when == "call" or (result.when == "setup" and not result.passed):
-        benchmark = getattr(item, "funcargs", {}).get("benchmark")
-        _results.record(item.nodeid, result.outcome, {} if benchmark is None else benchmark.extra_info)
+        report = getattr(item, "funcargs", {}).get("report")
+        _results.record(item.nodeid, result.outcome, {} if report is None else report.data)
         if item.config.option.results:
             _results.save(item.config.option.results)
     if result.failed:
@@ -143,9 +142,18 @@ def server(request: pytest.FixtureRequest, current_server: CurrentServer) -> Ser
         current_server.close()
     server = current_server.with_nodes(request.param)
     server.drop(None)
-    if "disk" not in _report.machine:
-        _report.machine["disk"] = f"{syncs_per_second(server.folder):,.0f} fdatasync/s of 4 KiB"
+    if "disk" not in _results.machine:
+        _results.machine["disk"] = f"{syncs_per_second(server.folder):,.0f} fdatasync/s of 4 KiB"
     return server
+
+
+@pytest.fixture
+def target(request: pytest.FixtureRequest, current_server: CurrentServer) -> Target:
+    """The node on which the transports are compared. It may have the user's data."""
+    if USERS_CLUSTER in request.config.stash:
+        return request.config.stash[USERS_CLUSTER]
+    server = current_server.with_nodes(request.param)
+    return Target(name_of_target(server.nodes), server.leader_url, server.nodes, sum(current_server.delays))
 
 
 @pytest.fixture
@@ -164,20 +172,21 @@ def rounds(request: pytest.FixtureRequest, sizes: Sizes) -> int:
 
 @pytest.fixture
 def older(request: pytest.FixtureRequest) -> Older | None:
-    """The commit of `--against`. A benchmark with the mark `against` always gets one."""
-    return build(request.config.option.against) if has_older_side(request.node) else None
+    """The commit of `--against`. A benchmark with the mark `against` always gets one, by default HEAD."""
+    is_needed = selection.has_older_side(request.node, _results.whole) or request.node.get_closest_marker("against")
+    return build(request.config.option.against or "HEAD") if is_needed else None
 
 
 @pytest.fixture
 def report() -> Report:
-    """The shared report."""
-    return _report
+    """The results of this comparison."""
+    return Report(_results.machine)
 
 
 @pytest.fixture
-def comparison(benchmark: Any, server: Server, rounds: int) -> Comparison:
+def comparison(report: Report, server: Server, rounds: int) -> Comparison:
     """A comparison on this server."""
-    return Comparison(benchmark, _report, server, rounds)
+    return Comparison(report, server, rounds)
 
 
 @pytest.fixture(scope="session")
@@ -194,12 +203,17 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
         found.benchmarks = [benchmark for benchmark in found.benchmarks if benchmark]
 
 
+def pytest_benchmark_update_json(output_json: dict[str, Any]) -> None:
+    """Save the server and the versions with the plugin's results."""
+    output_json["rqfast"] = _results.machine
+
+
 def pytest_report_header(config: pytest.Config) -> str:
     """Show the server and the cores."""
-    return f"bench: {_report.machine['server']}; {_report.machine['pinning']}"
+    return f"bench: {_results.machine['server']}; {_results.machine['pinning']}"
 
 
 def pytest_terminal_summary() -> None:
     """Print the report."""
     if rows := _results.rows():
-        _report.print(rows)
+        print_tables(_results.machine, rows)

@@ -66,7 +66,8 @@ NOTES = {
     "time begins.",
     "scale": "The worker's rates in this table begin with its first message.",
     "embedded": "The *bare INSERT* writes to a table without an index, with the same commits.",
-    "latency": "The *bare POST* (`bench/sides/bare.py`) sends rqfast's statements over aiohttp. That row compares times.",
+    "latency": "The *bare POST* (`bench/sides/bare.py`) sends rqfast's statements over aiohttp. "
+    "That row compares times.",
     "core": "The *floor* is what the event loop needs to await a future. The *coalescer* (`bench/sides/coalescer.py`) "
     "batches publishes,\nwithout checks, retries or timeouts.",
     "publish": "*raw* (`bench/sides/raw.py`) sends ready-made requests over plain sockets. *httpx* is the pure-Python "
@@ -145,16 +146,19 @@ def headline(rows: list[Row]) -> str:
     places = places_of(programs)
     lines = []
     for what, title in README_ROWS.items():
-        if rates := {row.server: rate(row) for row in programs if row.what == what}:
+        if rates := {row.server: rate(row) + in_brackets(row) for row in programs if row.what == what}:
             lines.append([title, *(rates.get(place, "") for place in places)])
     text = "Messages per second, in a file and on rqlite, with events of about 60 bytes."
+    if any(row.ratio for row in programs):
+        text += " In brackets is the ratio to the\n[pure-Python transport](docs/moving-over.md) that rqfast replaces."
     if weakest := weakest_of([row for row in rows if row.server in places]):
         label = "**rqfast loses:**" if weakest[0].loses else "**Its lowest ratio:**"
         # Of several rows for one place, the last one has the lowest ratio.
         cells = {row.server: f"{row.ratio:.2g}x as fast as {name_of(row)}" for row in weakest[::-1]}
         lines.append([f"{label} {weakest[0].what}", *(cells.get(place, "") for place in places)])
         if weakest[0].group == "peers":
-            text += " The other queues in the last row\nalso sync each message to disk, but keep only one copy."
+            text += " The last row has separate runs for each column. Its other queues\n"
+            text += "also sync each message to disk, but keep only one copy."
     return f"{text}\n\n{table(['program', *places], lines)}"
 
 
@@ -170,8 +174,8 @@ def weakest_of(rows: list[Row]) -> list[Row]:
 
 
 def name_of(row: Row) -> str:
-    """Return the other side's name for a reader who does not know the pure-Python transport."""
-    return row.against if row.group == "peers" else "a pure-Python client of rqlite"
+    """Return the other side's name in a sentence."""
+    return row.against if row.group == "peers" else f"the {row.against}"
 
 
 def sections(results: Results, rows: list[Row], folder: Path) -> Iterator[str]:

@@ -8,14 +8,14 @@ import pytest
 
 from .harness.best import Best
 from .harness.compare import RQFAST, add_rates, rounds_of
-from .harness.measure import Cost, middle, stopwatch
+from .harness.measure import Cost, middle
 from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .harness.workload import Work, fill, queue_on
 from .sides import bare, ours, plain, raw
 
-pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="claim+ack", timer=stopwatch), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 GROUPS, MANY_GROUPS = 1000, 4000
 WORKERS, MANY_WORKERS = 64, 1024
@@ -74,12 +74,11 @@ def sides(server: Server, best: Best, sizes: Sizes) -> Sides:
     return Sides(server, best, sizes)
 
 
-def test_workers(benchmark: Any, server: Server, report: Report, sides: Sides, sizes: Sizes, rounds: int) -> None:
+def test_workers(server: Server, report: Report, sides: Sides, sizes: Sizes, rounds: int) -> None:
     callers, bares = sides.bare_best()
     pool, plains = sides.plain_best()
     work = Work(sizes.worked, GROUPS)
     costs = rounds_of(
-        benchmark,
         rounds,
         {
             "httpx": lambda: sides.run_plain(pool),
@@ -88,25 +87,24 @@ def test_workers(benchmark: Any, server: Server, report: Report, sides: Sides, s
         },
     )
     goals = GOALS.get(server.name, GOALS["1 node"])
-    add_rates(benchmark, report, server, f"{WORKERS} workers, claim then ack, {GROUPS:,} groups", costs, goals)
+    add_rates(report, "claim+ack", server, f"{WORKERS} workers, claim then ack, {GROUPS:,} groups", costs, goals)
     curve = {
         n: sides.filled(ours.claim_and_ack, Work(min(sizes.worked, 400 + 20 * n), MANY_GROUPS), n).rate
         for n in CONCURRENCY
     }
     for n in bare.FEW_CALLERS:
         bares[n] = sides.filled(bare.claim_and_ack, Work(sizes.bare_worked // 8, GROUPS), n)
-    benchmark.extra_info["throughput"] = {
+    report.data["throughput"] = {
         RQFAST: curve,
         "bare": {n: cost.rate for n, cost in sorted(bares.items())},
         "httpx": {n: cost.rate for n, cost in plains.items()},
     }
 
 
-def test_many_workers(benchmark: Any, server: Server, report: Report, sides: Sides, sizes: Sizes, rounds: int) -> None:
+def test_many_workers(server: Server, report: Report, sides: Sides, sizes: Sizes, rounds: int) -> None:
     pool, shape = sides.plain_best()[0], sides.raw_best()
     work = Work(sizes.worked_wide, MANY_GROUPS)
     costs = rounds_of(
-        benchmark,
         min(rounds, 3),
         {
             "httpx": lambda: sides.run_plain(pool),
@@ -116,7 +114,7 @@ def test_many_workers(benchmark: Any, server: Server, report: Report, sides: Sid
         },
     )
     what = f"{MANY_WORKERS:,} in flight, claim then ack, {MANY_GROUPS:,} groups"
-    add_rates(benchmark, report, server, what, costs, {"httpx": 280, "raw": 0.9, ALIKE: None})
+    add_rates(report, "claim+ack", server, what, costs, {"httpx": 280, "raw": 0.9, ALIKE: None})
 
 
 @pytest.mark.parametrize(
@@ -128,7 +126,6 @@ def test_many_workers(benchmark: Any, server: Server, report: Report, sides: Sid
     ids=["together", "apart"],
 )
 def test_one_worker(
-    benchmark: Any,
     server: Server,
     report: Report,
     sides: Sides,
@@ -141,34 +138,29 @@ def test_one_worker(
 ) -> None:
     work = Work(sizes.worked_alone, 100)
     costs = rounds_of(
-        benchmark,
         min(rounds, 3),
         {
             "httpx": lambda: sides.run_plain(1),
             RQFAST: lambda: sides.filled(ours.claim_and_ack, work, 1, together=together),
         },
     )
-    add_rates(benchmark, report, server, what, costs, {"httpx": goal})
+    add_rates(report, "claim+ack", server, what, costs, {"httpx": goal})
     cost = middle(costs[RQFAST])
     # The first claim carries no ack.
     written = [round((cost.entries - together) / cost.messages, 2)]
     report.add(
-        benchmark,
         Row("claim+ack", server.name, what, "httpx writes 4.0", "Raft entries", written, [], entries, at_most=True),
     )
 
 
-def test_one_worker_ahead(
-    benchmark: Any, server: Server, report: Report, sides: Sides, sizes: Sizes, rounds: int
-) -> None:
+def test_one_worker_ahead(server: Server, report: Report, sides: Sides, sizes: Sizes, rounds: int) -> None:
     """The plain loop of claim and ack, with two options of the transport."""
     ahead = {"claim_ahead": 32, "ack_soon": True}
     costs = rounds_of(
-        benchmark,
         min(rounds, 3),
         {
             "httpx": lambda: sides.run_plain(1),
             RQFAST: lambda: sides.filled(ours.claim_and_ack, Work(sizes.worked, GROUPS), 1, **ahead),
         },
     )
-    add_rates(benchmark, report, server, "one worker with claim_ahead=32, ack_soon=True", costs, {"httpx": 30})
+    add_rates(report, "claim+ack", server, "one worker with claim_ahead=32, ack_soon=True", costs, {"httpx": 30})

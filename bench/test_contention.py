@@ -19,7 +19,7 @@ from .harness.measure import quantile
 from .harness.report import Report, Row
 from .harness.sizes import Sizes
 
-pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="embedded"), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
 PROCESSES = 32
 START_SECONDS = 120.0
@@ -53,7 +53,7 @@ def run_processes(path: Path, seconds: float) -> list[list[float]]:
     return [pipe.recv() for pipe in pipes]
 
 
-def test_processes_take_turns(benchmark: Any, report: Report, rounds: int, tmp_path: Path, sizes: Sizes) -> None:
+def test_processes_take_turns(report: Report, rounds: int, tmp_path: Path, sizes: Sizes) -> None:
     rates: list[float] = []
     shares: list[float] = []
     tails: list[float] = []
@@ -67,11 +67,12 @@ def test_processes_take_turns(benchmark: Any, report: Report, rounds: int, tmp_p
         shares.append(min(counts) / max(counts))
         tails.append(quantile(calls, 0.99) / quantile(calls, 0.5))
 
-    benchmark.pedantic(one_round, rounds=rounds)
+    for _ in range(rounds):
+        one_round()
 
     def add(what: str, unit: str, values: list[float], goal: float | None, at_most: bool = False) -> None:
         what = f"{PROCESSES} processes publish to the same group: {what}"
-        report.add(benchmark, Row("embedded", "SQLite file", what, "", unit, values, [], goal, at_most))
+        report.add(Row("embedded", "SQLite file", what, "", unit, values, [], goal, at_most))
 
     add("all together", PER_SECOND, rates, None)
     add("slowest / fastest process", "x", shares, 0.25)

@@ -24,7 +24,7 @@ from .sides.coalescer import Coalescer
 from .sides.floor import cpu_of_futures
 from .sides.program import Lane, publish_of, texts_of
 
-pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="core"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 
 IN_FLIGHT = 2048
 US = 1e6
@@ -60,7 +60,7 @@ def run_publishes(server: Server, work: Work, opening: Callable[[], Any]) -> flo
     return seconds
 
 
-def test_lone_call_cpu(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+def test_lone_call_cpu(server: Server, report: Report, sizes: Sizes) -> None:
     """The other side posts a ready-made INSERT, and does not parse the reply."""
     work = Work(sizes.pairs // 4, 100)
     server.execute("CREATE TABLE posted(event TEXT)")
@@ -82,16 +82,16 @@ def test_lone_call_cpu(benchmark: Any, server: Server, report: Report, sizes: Si
                     await call(group, event)
                 times.append((time.process_time() - start) / work.messages * US)
 
-    benchmark.pedantic(lambda: asyncio.run(run()), rounds=1)
+    asyncio.run(run())
     for table in ("posted", "messages"):
         assert server.query(f"SELECT count(*) FROM {table}") == [(len(ours) * work.messages,)]
     server.execute("DROP TABLE posted")
     what = "client CPU of a lone async publish"
     # The first block opens the connections.
-    report.add(benchmark, Row("core", server.name, what, "a bare aiohttp POST", "µs", ours[1:], theirs[1:], 1.4, True))
+    report.add(Row("core", server.name, what, "a bare aiohttp POST", "µs", ours[1:], theirs[1:], 1.4, True))
 
 
-def test_publish_cpu(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
+def test_publish_cpu(server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     ours: list[float] = []
     theirs: list[float] = []
     floors: list[float] = []
@@ -105,14 +105,15 @@ def test_publish_cpu(benchmark: Any, server: Server, report: Report, sizes: Size
         theirs.append((plain - floor) / work.messages * US)
         ours.append((mine - floor) / work.messages * US)
 
-    benchmark.pedantic(one_round, rounds=rounds)
-    benchmark.extra_info["floor_us"] = floors
+    for _ in range(rounds):
+        one_round()
+    report.data["floor_us"] = floors
     what = f"client CPU of a publish over the floor, {IN_FLIGHT:,} in flight"
     against = "coalescer in plain Python and orjson"
-    report.add(benchmark, Row("core", server.name, what, against, "µs", ours, theirs, 0.9, at_most=True))
+    report.add(Row("core", server.name, what, against, "µs", ours, theirs, 0.9, at_most=True))
 
 
-def test_claim_and_ack_cpu(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
+def test_claim_and_ack_cpu(server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     ours: list[float] = []
     work = Work(sizes.floor // 2, 4000)
 
@@ -137,15 +138,17 @@ def test_claim_and_ack_cpu(benchmark: Any, server: Server, report: Report, sizes
             check_worked(server, queue, work, ((lease.group_id, lease.event["number"]) for lease in done))
         ours.append((mine - floor) / work.messages * US)
 
-    benchmark.pedantic(one_round, rounds=rounds)
-    add_cpu(benchmark, report, server, f"client CPU of a claim+ack over the floor, {IN_FLIGHT:,} in flight", ours, 0.9)
+    for _ in range(rounds):
+        one_round()
+    add_cpu(report, server, f"client CPU of a claim+ack over the floor, {IN_FLIGHT:,} in flight", ours, 0.9)
 
 
-def add_cpu(benchmark: Any, report: Report, server: Server, what: str, ours: list[float], goal: float) -> None:
+def add_cpu(report: Report, server: Server, what: str, ours: list[float], goal: float) -> None:
     """Add a row with an absolute goal."""
-    report.add(benchmark, Row("core", server.name, what, "", "µs", ours, [], goal, at_most=True))
+    report.add(Row("core", server.name, what, "", "µs", ours, [], goal, at_most=True))
 
 
+@pytest.mark.benchmark(group="encoding")
 def test_encoding(benchmark: Any) -> None:
     """Encode 1,000 publishes as one request, without I/O."""
     texts, work = texts_of("bench"), Work(1000, 100)
@@ -157,6 +160,7 @@ def test_encoding(benchmark: Any) -> None:
     assert benchmark.pedantic(encode, rounds=200, warmup_rounds=20) > 50_000
 
 
+@pytest.mark.benchmark(group="decoding")
 def test_decoding(benchmark: Any) -> None:
     """Decode a reply of 1,000 rows."""
     row = [1, "g1", '{"number":1}', 1, 0, None, 1.7e9, 1.7e9, 0, 7]

@@ -19,7 +19,7 @@ from .peers.redis_streams import RedisStreams
 from .programs import deep_groups
 from .test_peers import available
 
-pytestmark = [pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
 
 MESSAGES, RUN = 100_000, 1000

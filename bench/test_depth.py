@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import AsyncExitStack
-from typing import Any
 
 import pytest
 
@@ -20,7 +19,7 @@ from .harness.workload import VISIBILITY, Work, fill, queue_on
 from .reference import AsyncRqliteTransport
 from .sides import plain
 
-pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="depth"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 A_GROUP = 10
 PLAIN_CLAIMS = 15
@@ -45,7 +44,7 @@ def plain_claims(server: Server, depth: int) -> list[float]:
     return times
 
 
-def test_claim_at_depth(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+def test_claim_at_depth(server: Server, report: Report, sizes: Sizes) -> None:
     """Compare each depth with the smallest one."""
     curve: dict[int, float] = {}
 
@@ -66,10 +65,8 @@ def test_claim_at_depth(benchmark: Any, server: Server, report: Report, sizes: S
             curve.setdefault(sizes.depths[0], quantile(theirs, 0.5))
             what = f"claim at {depth:,} messages in {depth // A_GROUP:,} groups"
             goal = 1.5 if depth == sizes.depths[-1] else None
-            add_claims(
-                benchmark, report, "depth", server.name, what, f"at {sizes.depths[0]:,}", ours, theirs, goal=goal
-            )
+            add_claims(report, "depth", server.name, what, f"at {sizes.depths[0]:,}", ours, theirs, goal=goal)
 
-    benchmark.pedantic(run, rounds=1)
+    run()
     plains = {depth: quantile(plain_claims(server, depth), 0.5) for depth in sizes.plain_depths}
-    benchmark.extra_info["claim_seconds"] = {"rqfast": curve, "httpx": plains}
+    report.data["claim_seconds"] = {"rqfast": curve, "httpx": plains}

@@ -22,7 +22,7 @@ from .harness.report import Report, Row
 from .harness.sizes import Sizes
 from .harness.workload import VISIBILITY, Work
 
-pytestmark = [pytest.mark.benchmark(group="embedded"), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.timeout(300)]
 
 BATCH = 64
 WORKER = "w0"
@@ -76,9 +76,7 @@ Do = Callable[[Any, Work], None]
     ],
     ids=["publish-batch", "publish-single", "work-batch"],
 )
-def test_embedded(
-    benchmark: Any, report: Report, rounds: int, tmp_path: Path, what: str, do: Do, batch: int, sizes: Sizes
-) -> None:
+def test_embedded(report: Report, rounds: int, tmp_path: Path, what: str, do: Do, batch: int, sizes: Sizes) -> None:
     ours: list[float] = []
     theirs: list[float] = []
     work = Work(sizes.embedded, 1000) if "batches" in what else Work(sizes.embedded_alone, 100)
@@ -94,6 +92,7 @@ def test_embedded(
             do(transport, work)
             ours.append(work.messages / (time.perf_counter() - start))
 
-    benchmark.pedantic(one_round, rounds=rounds)
+    for _ in range(rounds):
+        one_round()
     against = "sqlite3, bare INSERT" if theirs else ""
-    report.add(benchmark, Row("embedded", "SQLite file", what, against, PER_SECOND, ours, theirs, None))
+    report.add(Row("embedded", "SQLite file", what, against, PER_SECOND, ours, theirs, None))

@@ -27,7 +27,7 @@ from .programs import waiting
 from .programs.job import PREFIX
 from .programs.workers import INBOX, TABLE
 
-pytestmark = [pytest.mark.only(0), pytest.mark.benchmark(group="idle"), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.only(0), pytest.mark.timeout(300)]
 ON_FILES_TOO = True
 
 MAX_DELAY_MS, MAX_IDLE_PERCENT = 15, 2.5
@@ -119,7 +119,7 @@ def idle_percent(child: Connection, seconds: float) -> float:
 
 @pytest.mark.parametrize("is_busy", [False, pytest.param(True, marks=pytest.mark.full)], ids=["quiet", "busy"])
 @pytest.mark.parametrize("name", [pytest.param(n, marks=() if n in USUAL else pytest.mark.full) for n in CASES])
-def test_file_wake(benchmark: Any, server: Server, report: Report, sizes: Sizes, name: str, is_busy: bool) -> None:
+def test_file_wake(server: Server, report: Report, sizes: Sizes, name: str, is_busy: bool) -> None:
     case, (child, parent) = CASES[name], multiprocessing.Pipe()
 
     def measure() -> tuple[float, float]:
@@ -144,11 +144,11 @@ def test_file_wake(benchmark: Any, server: Server, report: Report, sizes: Sizes,
                 time.sleep(2 * REST)
                 return median(delays), idle_percent(child, sizes.idle / 3)
 
-    delay, idle = benchmark.pedantic(measure, rounds=1)
+    delay, idle = measure()
     title = f"{case.title}, while another program commits all the time" if is_busy else case.title
     for what, unit, value, goal in [
         ("median delay of a message from another process", "ms", delay, MAX_DELAY_MS),
         ("processor time while it waits", "% of a core", idle, MAX_IDLE_PERCENT),
     ]:
         row = Row("idle", server.name, f"{title}: {what}", "", unit, [value], [], None if is_busy else goal, True)
-        report.add(benchmark, row)
+        report.add(row)

@@ -14,7 +14,7 @@ from .harness.servers import Server
 from .harness.sizes import Sizes
 from .programs import fleet
 
-pytestmark = [pytest.mark.benchmark(group="fleet"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.timeout(900)]
 
 ON_FILES_TOO = True
 # The goals for the ratio to the same clients without a hub. One process may lose 15 %.

@@ -23,7 +23,7 @@ from harel import DictStore, Event, definition_from_dsl
 from harel.engine.distributed import DistributedRunner, Worker
 from harel.engine.transport import RqliteTransport
 
-pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="harel"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 OWN = "harel's own transport"
 EVENTS = ("Place", "Pay", "Deliver")
@@ -66,11 +66,11 @@ def drain(transport: Any, machines: int) -> Cost:
     return cost
 
 
-def test_drain(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
+def test_drain(server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     def on_rqfast() -> Cost:
         options: Any = {"claim_ahead": 32, "ack_soon": True, "decode": Event.model_validate_json}
         return drain(connect(server.url, prefix=f"h{uuid.uuid4().hex[:12]}", **options), sizes.worked // 20)
 
     sides = {OWN: lambda: drain(RqliteTransport(first_node(server.url)), sizes.plain_alone // 3), RQFAST: on_rqfast}
-    costs = rounds_of(benchmark, min(rounds, 3), sides)
-    add_rates(benchmark, report, server, "harel drains its queue, store in memory", costs, {OWN: 30})
+    costs = rounds_of(min(rounds, 3), sides)
+    add_rates(report, "harel", server, "harel drains its queue, store in memory", costs, {OWN: 30})

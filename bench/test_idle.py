@@ -17,7 +17,7 @@ from .harness.sizes import Sizes
 from .harness.workload import VISIBILITY, queue_on
 from .sides.bare import callers_on
 
-pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="idle"), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
 WORKERS = 100
 WARM = 2.0
@@ -54,7 +54,7 @@ async def first_of(transport: Any, waiting: set[asyncio.Task[Any]]) -> float:
     return now
 
 
-def test_waiting(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+def test_waiting(server: Server, report: Report, sizes: Sizes) -> None:
     found: dict[str, Any] = {}
 
     async def run(queue: str) -> None:
@@ -90,11 +90,11 @@ def test_waiting(benchmark: Any, server: Server, report: Report, sizes: Sizes) -
                 await transport.ack(lease)
 
     with queue_on(server) as queue:
-        benchmark.pedantic(lambda: asyncio.run(run(queue)), rounds=1)
-    benchmark.extra_info |= {"reads_a_second": found["reads"], "raft_entries": found["entries"]}
+        asyncio.run(run(queue))
+    report.data |= {"reads_a_second": found["reads"], "raft_entries": found["entries"]}
 
     def add(what: str, unit: str, value: float, goal: float) -> None:
-        report.add(benchmark, Row("idle", server.name, what, "", unit, [value], [], goal, at_most=True))
+        report.add(Row("idle", server.name, what, "", unit, [value], [], goal, at_most=True))
 
     waits = f"{WORKERS} workers wait on an empty queue for {sizes.idle:g} s"
     add(waits, "Raft entries", found["entries"], 0)
@@ -102,13 +102,13 @@ def test_waiting(benchmark: Any, server: Server, report: Report, sizes: Sizes) -
         add(waits, "reads/s", found["reads"], 2)
     what = "from a publish in the same process to a waiting worker's hands"
     row = Row("idle", server.name, what, "one claim", "ms", blocks_of(found["same"]), blocks_of(found["trip"]), 1, True)
-    report.add(benchmark, row)
+    report.add(row)
     what = f"from a publish in another process to a waiting worker's hands, longest of {WAKES_BY_OTHERS}"
     # A poll within max_poll finds it. Then it is claimed.
     add(what, "ms", max(found["other"]) * MS, round(MAX_POLL * MS + 2 * max(found["trip"]) * MS))
 
 
-def test_polling(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+def test_polling(server: Server, report: Report, sizes: Sizes) -> None:
     """Poll like workers of the legacy client."""
     found: dict[str, int] = {}
 
@@ -129,7 +129,7 @@ def test_polling(benchmark: Any, server: Server, report: Report, sizes: Sizes) -
             found["entries"] = server.counters().entries - before.entries
 
     with queue_on(server) as queue:
-        benchmark.pedantic(lambda: asyncio.run(run(queue)), rounds=1)
-    benchmark.extra_info |= found
+        asyncio.run(run(queue))
+    report.data |= found
     what = f"{WORKERS} workers call claim() every {EVERY * MS:g} ms for {sizes.polling:g} s: {found['claims']:,} claims"
-    report.add(benchmark, Row("idle", server.name, what, "", "Raft entries", [found["entries"]], [], 0, at_most=True))
+    report.add(Row("idle", server.name, what, "", "Raft entries", [found["entries"]], [], 0, at_most=True))

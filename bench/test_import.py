@@ -8,21 +8,20 @@ import sys
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from rqfast.sql import Statements
 
 from .harness.compare import PER_SECOND, RQFAST, rounds_of
-from .harness.measure import Cost, measured, stopwatch
+from .harness.measure import Cost, measured
 from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .harness.workload import TEXT, Work, queue_on
 from .sides import ours
 
-pytestmark = [pytest.mark.benchmark(group="import", timer=stopwatch), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.timeout(900)]
 
 ON_FILES_TOO = True
 GROUPS = 1000
@@ -72,7 +71,7 @@ def publish_file(server: Server, folder: Path, form: str, messages: int) -> tupl
 
 
 @pytest.mark.full(0, 3)
-def test_rates(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int, tmp_path: Path) -> None:
+def test_rates(server: Server, report: Report, sizes: Sizes, rounds: int, tmp_path: Path) -> None:
     def many() -> Cost:
         with queue_on(server) as queue:
             return ours.publish_many_sync(server, queue, Work(sizes.many, GROUPS))
@@ -80,26 +79,21 @@ def test_rates(benchmark: Any, server: Server, report: Report, sizes: Sizes, rou
     def file(form: str) -> Cost:
         return publish_file(server, tmp_path, form, sizes.many)[0]
 
-    costs = rounds_of(benchmark, min(rounds, 3), {RQFAST: many, **{form: partial(file, form) for form in GOALS}})
+    costs = rounds_of(min(rounds, 3), {RQFAST: many, **{form: partial(file, form) for form in GOALS}})
     rates = {side: [cost.rate for cost in found] for side, found in costs.items()}
     for form, goal in GOALS.items():
         what = f"rqfast publish of {sizes.many:,} records, {form}"
-        report.add(
-            benchmark, Row("import", server.name, what, "publish_many", PER_SECOND, rates[form], rates[RQFAST], goal)
-        )
+        report.add(Row("import", server.name, what, "publish_many", PER_SECOND, rates[form], rates[RQFAST], goal))
 
 
 @pytest.mark.only(0)
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 @pytest.mark.parametrize("form", [*GOALS, pytest.param("TSV", marks=pytest.mark.full)])
-def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, form: str, tmp_path: Path) -> None:
+def test_memory(server: Server, report: Report, sizes: Sizes, form: str, tmp_path: Path) -> None:
     many = min(sizes.memory, 1_000_000)
     few = many // 10
-    small, large = benchmark.pedantic(
-        lambda: [publish_file(server, tmp_path, form, n)[1] for n in (few, many)], rounds=1
-    )
+    small, large = [publish_file(server, tmp_path, form, n)[1] for n in (few, many)]
     what = f"peak memory with {many:,} records, {form}"
     report.add(
-        benchmark,
         Row("import", server.name, what, f"{few:,} records", "MiB", [large], [small], MAX_GROWTH, at_most=True),
     )

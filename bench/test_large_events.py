@@ -14,7 +14,7 @@ from .harness.servers import Server
 from .harness.sizes import Sizes
 from .programs import orders
 
-pytestmark = [pytest.mark.against, pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.against, pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
 
 NO_WORSE = 0.9

@@ -19,7 +19,7 @@ from .harness.sizes import Sizes
 from .harness.workload import Work, queue_on
 from .sides.bare import callers_on
 
-pytestmark = [pytest.mark.benchmark(group="latency"), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.timeout(300)]
 
 WARM = 20
 
@@ -33,7 +33,7 @@ def told(ours: list[float], theirs: list[float]) -> dict[str, float]:
     }
 
 
-def add(benchmark: Any, report: Report, server: Server, what: str, ours: list[float], theirs: list[float]) -> None:
+def add(report: Report, server: Server, what: str, ours: list[float], theirs: list[float]) -> None:
     """Add a row of medians."""
 
     goal = 1.15 if "async" in what else None
@@ -49,11 +49,11 @@ def add(benchmark: Any, report: Report, server: Server, what: str, ours: list[fl
         True,
         told(ours, theirs),
     )
-    benchmark.extra_info |= row.extra
-    report.add(benchmark, row)
+    report.data |= row.extra
+    report.add(row)
 
 
-def test_lone_publish(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+def test_lone_publish(server: Server, report: Report, sizes: Sizes) -> None:
     ours: list[float] = []
     theirs: list[float] = []
     work = Work(sizes.pairs, 100)
@@ -69,12 +69,12 @@ def test_lone_publish(benchmark: Any, server: Server, report: Report, sizes: Siz
                         times.append(time.perf_counter() - start)
 
     with queue_on(server) as queue:
-        benchmark.pedantic(lambda: asyncio.run(run(queue)), rounds=1)
-    add(benchmark, report, server, f"one lone publish, async, {sizes.pairs} pairs", ours, theirs)
+        asyncio.run(run(queue))
+    add(report, server, f"one lone publish, async, {sizes.pairs} pairs", ours, theirs)
 
 
 @pytest.mark.full
-def test_lone_publish_sync(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+def test_lone_publish_sync(server: Server, report: Report, sizes: Sizes) -> None:
     ours: list[float] = []
     theirs: list[float] = []
     work = Work(sizes.pairs, 100)
@@ -96,6 +96,6 @@ def test_lone_publish_sync(benchmark: Any, server: Server, report: Report, sizes
             runner.run(callers.__aexit__(None, None, None))
 
     with queue_on(server) as queue:
-        benchmark.pedantic(lambda: run(queue), rounds=1)
+        run(queue)
     what = f"one lone publish, sync, {sizes.pairs} pairs"
-    add(benchmark, report, server, what, ours[WARM:], theirs[WARM:])
+    add(report, server, what, ours[WARM:], theirs[WARM:])

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from rqfast import connect
 
 from .harness.compare import RQFAST, add_rates, rounds_of
-from .harness.measure import Cost, stopwatch
+from .harness.measure import Cost
 from .harness.report import Report
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .harness.workload import Work, fill, queue_on
 from .sides import ours
 
-pytestmark = [pytest.mark.full(3), pytest.mark.benchmark(group="limits", timer=stopwatch), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full(3), pytest.mark.timeout(900)]
 
 LIMITS = 1000
 WORKERS = 64
@@ -34,10 +32,9 @@ def claim_and_ack(server: Server, work: Work, *, limits: int = 0) -> Cost:
         return ours.claim_and_ack(server, queue, work, WORKERS)
 
 
-def test_workers(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
+def test_workers(server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     work = Work(sizes.scaled(8000), LIMITS)
     costs = rounds_of(
-        benchmark,
         rounds,
         {
             WITHOUT: lambda: claim_and_ack(server, work),
@@ -45,8 +42,8 @@ def test_workers(benchmark: Any, server: Server, report: Report, sizes: Sizes, r
         },
     )
     add_rates(
-        benchmark,
         report,
+        "limits",
         server,
         f"`claim` and `ack` in {WORKERS} tasks, with {LIMITS:,} limits",
         costs,

@@ -24,7 +24,7 @@ from .harness.servers import Server
 from .harness.sizes import Sizes
 
 GROUP = "looking"
-pytestmark = [pytest.mark.only(0, 1), pytest.mark.benchmark(group=GROUP), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.only(0, 1), pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
 
 TENANTS = 1000
@@ -63,9 +63,7 @@ def first_page(queue: Queue) -> float:
 
 
 @pytest.mark.own_server
-def test_large_queue(
-    benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int, older: Older | None
-) -> None:
+def test_large_queue(server: Server, report: Report, sizes: Sizes, rounds: int, older: Older | None) -> None:
     groups, clock = sizes.groups[2], Clock()
     few = max(100, groups // 100)
 
@@ -81,10 +79,10 @@ def test_large_queue(
                     assert figures == old
                     theirs.append(milliseconds)
             title = f"{'`stats()`' if what == 'stats' else 'a scrape of the metrics'}, {groups:,} groups{limits}"
-            report.add(benchmark, Row(GROUP, server.name, title, "", "ms", ours, [], None))
+            report.add(Row(GROUP, server.name, title, "", "ms", ours, [], None))
             if older is not None:
                 # The goal is that against 60f7fc7.
-                report.add(benchmark, Row("older", server.name, title, older.name, "ms", ours, theirs, 0.1, True))
+                report.add(Row("older", server.name, title, older.name, "ms", ours, theirs, 0.1, True))
 
     def run() -> None:
         with (
@@ -95,14 +93,14 @@ def test_large_queue(
             fill(large, clock, groups)
             ours, theirs = in_turn(sizes.claims, lambda: first_page(large), lambda: first_page(small))
             title = f"first page of groups by name, {groups:,} groups"
-            add_claims(benchmark, report, GROUP, server.name, title, f"{few:,} groups", ours, theirs, goal=2)
+            add_claims(report, GROUP, server.name, title, f"{few:,} groups", ours, theirs, goal=2)
             compare("")
             for tenant in range(TENANTS):
                 large.limit(f"tenant-{tenant}/", running=1)
             assert large.claim_many(visibility=DAY, limit=TENANTS // 2)
             compare(f", {TENANTS:,} limits of which half are reached")
 
-    benchmark.pedantic(run, rounds=1)
+    run()
 
 
 def serve_each_once(queue: Queue, tenants: int) -> None:
@@ -124,7 +122,7 @@ def claim_a_mail(queue: Queue, clock: Clock) -> float:
     return seconds
 
 
-def test_claim_next_to_tenants(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+def test_claim_next_to_tenants(server: Server, report: Report, sizes: Sizes) -> None:
     clock = Clock()
 
     def run() -> None:
@@ -136,6 +134,6 @@ def test_claim_next_to_tenants(benchmark: Any, server: Server, report: Report, s
             serve_each_once(few, 20)
             ours, theirs = in_turn(sizes.claims, lambda: claim_a_mail(many, clock), lambda: claim_a_mail(few, clock))
         title = "an unrelated claim next to 2,000 limited tenants with a backlog"
-        add_claims(benchmark, report, GROUP, server.name, title, "20 tenants", ours, theirs, goal=2)
+        add_claims(report, GROUP, server.name, title, "20 tenants", ours, theirs, goal=2)
 
-    benchmark.pedantic(run, rounds=1)
+    run()

@@ -19,7 +19,7 @@ from .harness.servers import Server
 from .harness.sizes import Sizes
 from .harness.workload import TEXT, queue_on
 
-pytestmark = [pytest.mark.full(0, 3), pytest.mark.benchmark(group="own statements"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full(0, 3), pytest.mark.timeout(900)]
 
 ON_FILES_TOO = True
 CALLERS = 64
@@ -27,11 +27,8 @@ PLAIN = "plain calls"
 
 
 @pytest.mark.parametrize(("failing", "goal"), [(0, 0.5), (1, 1 / 3)], ids=["all-succeed", "one-always-fails"])
-def test_publish(
-    benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int, failing: int, goal: float
-) -> None:
+def test_publish(server: Server, report: Report, sizes: Sizes, rounds: int, failing: int, goal: float) -> None:
     costs = rounds_of(
-        benchmark,
         rounds,
         {
             PLAIN: lambda: asyncio.run(publish(server, sizes.fleet, with_statements=False)),
@@ -39,7 +36,7 @@ def test_publish(
         },
     )
     what = f"publish with one INSERT, {CALLERS} in flight" + (", one of them always fails" if failing else "")
-    add_rates(benchmark, report, server, what, costs, {PLAIN: goal})
+    add_rates(report, "own statements", server, what, costs, {PLAIN: goal})
 
 
 async def publish(server: Server, seconds: float, *, with_statements: bool = True, failing: int = 0) -> Cost:

@@ -20,7 +20,7 @@ from .harness.servers import Server, running
 from .harness.sizes import Sizes
 from .harness.workload import VISIBILITY, Work, queue_on
 
-pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="parked"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 LIVE = Work(1000, 100)
 PIECE = 2000
@@ -104,7 +104,6 @@ async def plain_insert(server: Server) -> AsyncIterator[Callable[[], Awaitable[N
     ids=["parked", "deferred", "min_priority"],
 )
 def test_claim_behind(
-    benchmark: Any,
     server: Server,
     report: Report,
     sizes: Sizes,
@@ -116,25 +115,23 @@ def test_claim_behind(
         with queue_on(server) as without, queue_on(server) as having:
             return asyncio.run(against_without(server, (without, having), obstacle, sizes, priority))
 
-    theirs, ours = benchmark.pedantic(run, rounds=1)
+    theirs, ours = run()
     what = f"claim, {what.format(sizes.behind)}"
-    add_claims(benchmark, report, "parked", server.name, what, "without", ours, theirs)
+    add_claims(report, "parked", server.name, what, "without", ours, theirs)
 
 
-def test_claim_after_leases_lapsed(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+def test_claim_after_leases_lapsed(server: Server, report: Report, sizes: Sizes) -> None:
     def run() -> list[list[float]]:
         with queue_on(server) as without, queue_on(server) as having:
             return asyncio.run(against_without(server, (without, having), lapsed, sizes, warm=False))
 
-    theirs, ours, inserts = benchmark.pedantic(run, rounds=1)
+    theirs, ours, inserts = run()
     what = f"claim, right after {sizes.behind:,} leases lapsed together"
-    add_claims(
-        benchmark, report, "parked", server.name, what, "without", ours, theirs, longest=LONGEST_CLAIM, beside=inserts
-    )
+    add_claims(report, "parked", server.name, what, "without", ours, theirs, longest=LONGEST_CLAIM, beside=inserts)
 
 
 @pytest.mark.skipif(find_rqlited() is None, reason="only rqlited runs PRAGMA optimize")
-def test_claim_after_optimize(benchmark: Any, report: Report, sizes: Sizes) -> None:
+def test_claim_after_optimize(report: Report, sizes: Sizes) -> None:
     """Start a server that runs `PRAGMA optimize` every 5 s, and let it do so while the queues are nearly empty."""
 
     async def optimized(server: Server, queues: tuple[str, str]) -> list[list[float]]:
@@ -153,9 +150,9 @@ def test_claim_after_optimize(benchmark: Any, report: Report, sizes: Sizes) -> N
             return asyncio.run(optimized(server, (small, large)))
 
     with running(1, ("-auto-optimize-int", "5s")) as server:
-        theirs, ours = benchmark.pedantic(lambda: run(server), rounds=1)
+        theirs, ours = run(server)
     what = f"claim at {sizes.behind:,} messages after PRAGMA optimize on a nearly empty queue"
-    add_claims(benchmark, report, "parked", server.name, what, "the same at 1,000", ours, theirs)
+    add_claims(report, "parked", server.name, what, "the same at 1,000", ours, theirs)
 
 
 def wait_optimized(server: Server, queue: str) -> None:

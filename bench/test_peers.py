@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from contextlib import ExitStack
-from typing import Any
 
 import pytest
 
@@ -20,7 +19,7 @@ from .peers.rounds import Work, by_64_callers, in_64, in_500, one_by_one, run
 from .peers.servers import started
 
 # The warnings of other packages must not end a run.
-pytestmark = [pytest.mark.benchmark(group="peers"), pytest.mark.timeout(600), pytest.mark.filterwarnings("ignore")]
+pytestmark = [pytest.mark.timeout(600), pytest.mark.filterwarnings("ignore")]
 ON_FILES_TOO = True
 
 STREAMS = (redis_streams.RedisStreams, jetstream.JetStream)
@@ -59,7 +58,7 @@ def available(stack: ExitStack, report: Report, peers: tuple[type[Peer], ...]) -
     ],
 )
 def test_peers(
-    benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int, work: Work, peers: tuple[type[Peer], ...]
+    server: Server, report: Report, sizes: Sizes, rounds: int, work: Work, peers: tuple[type[Peer], ...]
 ) -> None:
     work = work._replace(messages=sizes.scaled(work.messages))
     ours = rqfast.AsyncOnRqlited if server.nodes else rqfast.EmbeddedApart
@@ -75,8 +74,9 @@ def test_peers(
         others = available(stack, report, peers)
         if not others:
             pytest.skip("no peer is installed: pip install '.[peers]'")
-        benchmark.pedantic(one_round, rounds=rounds)
+        for _ in range(rounds):
+            one_round()
     for what in (work.publishes, work.works):
         for peer in others:
             values = rates[ours, what], rates[peer, what]
-            report.add(benchmark, Row("peers", server.name, what, peer.name, PER_SECOND, *values, GOALS.get(what)))
+            report.add(Row("peers", server.name, what, peer.name, PER_SECOND, *values, GOALS.get(what)))

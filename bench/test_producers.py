@@ -5,7 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 from functools import partial
-from typing import Any
 
 import pytest
 
@@ -18,7 +17,7 @@ from .harness.sizes import Sizes
 from .programs import single
 from .programs.memory import STATUS
 
-pytestmark = [pytest.mark.benchmark(group="producers"), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
 
 PROGRAMS = {
@@ -42,7 +41,7 @@ def test_producers(comparison: Comparison, server: Server, sizes: Sizes, older: 
 
 @pytest.mark.only(0)
 @pytest.mark.skipif(not STATUS.exists(), reason="only Linux reports the peak memory in this way")
-def test_buffer(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+def test_buffer(server: Server, report: Report, sizes: Sizes) -> None:
     def measure(size: int) -> float:
         server.drop(None)
         command = [
@@ -55,6 +54,6 @@ def test_buffer(benchmark: Any, server: Server, report: Report, sizes: Sizes) ->
         ]
         return int(subprocess.check_output(command)) / 1e6
 
-    for size, peak in benchmark.pedantic(lambda: [(one, measure(one)) for one in (1000, 990_000)], rounds=1):
+    for size, peak in [(one, measure(one)) for one in (1000, 990_000)]:
         what = f"peak memory of a loop of `publish_soon`, events of {size:,} bytes"
-        report.add(benchmark, Row("producers", server.name, what, "", "MB", [peak], [], 150, True))
+        report.add(Row("producers", server.name, what, "", "MB", [peak], [], 150, True))

@@ -17,7 +17,7 @@ from .harness.sizes import Sizes
 from .programs import legacy, single
 from .sides import plain
 
-pytestmark = [pytest.mark.benchmark(group="programs"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.timeout(900)]
 ON_FILES_TOO = True
 
 LARGE = 4096

@@ -8,14 +8,14 @@ import pytest
 
 from .harness.best import Best
 from .harness.compare import PER_SECOND, RQFAST, add_rates, rounds_of
-from .harness.measure import Cost, stopwatch
+from .harness.measure import Cost
 from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .harness.workload import Work, queue_on
 from .sides import bare, ours, plain, raw
 
-pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="publish", timer=stopwatch), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 IN_FLIGHT = 4096
 GROUPS = 1000
@@ -35,7 +35,7 @@ def raw_best(server: Server, best: Best, sizes: Sizes) -> raw.Shape:
     return best.of(f"raw publish {server.name}", raw.PUBLISH_SHAPES, try_one)[0]
 
 
-def test_single_calls(benchmark: Any, server: Server, report: Report, best: Best, sizes: Sizes, rounds: int) -> None:
+def test_single_calls(server: Server, report: Report, best: Best, sizes: Sizes, rounds: int) -> None:
     def on_new_queue(run: Any, messages: int, setting: Any) -> Cost:
         with queue_on(server) as queue:
             cost: Cost = run(server, queue, Work(messages, GROUPS), setting)
@@ -51,7 +51,6 @@ def test_single_calls(benchmark: Any, server: Server, report: Report, best: Best
     )
     shape = raw_best(server, best, sizes)
     costs = rounds_of(
-        benchmark,
         rounds,
         {
             "httpx": lambda: plain.publish(server, sizes.plain_publishes, pool),
@@ -62,18 +61,18 @@ def test_single_calls(benchmark: Any, server: Server, report: Report, best: Best
         },
     )
     goals = GOALS.get(server.name, GOALS["1 node"]) | {ALIKE: None}
-    add_rates(benchmark, report, server, f"single publish, {IN_FLIGHT:,} in flight", costs, goals)
+    add_rates(report, "publish", server, f"single publish, {IN_FLIGHT:,} in flight", costs, goals)
     curve = {n: on_new_queue(ours.publish, min(sizes.publishes, 600 + 20 * n), n).rate for n in CONCURRENCY}
     for n in bare.FEW_CALLERS:
         bares[n] = on_new_queue(bare.publish, sizes.bare_publishes // 8, n)
-    benchmark.extra_info["throughput"] = {
+    report.data["throughput"] = {
         RQFAST: curve,
         "bare": {n: cost.rate for n, cost in sorted(bares.items())},
         "httpx": {n: cost.rate for n, cost in plains.items()},
     }
 
 
-def test_publish_many(benchmark: Any, server: Server, report: Report, best: Best, sizes: Sizes, rounds: int) -> None:
+def test_publish_many(server: Server, report: Report, best: Best, sizes: Sizes, rounds: int) -> None:
     work = Work(sizes.many, GROUPS)
     shape = raw_best(server, best, sizes)
 
@@ -83,7 +82,6 @@ def test_publish_many(benchmark: Any, server: Server, report: Report, best: Best
         return cost
 
     costs = rounds_of(
-        benchmark,
         min(rounds, 3),
         {
             "raw": lambda: on_new_queue(raw.publish, shape),
@@ -92,11 +90,11 @@ def test_publish_many(benchmark: Any, server: Server, report: Report, best: Best
             RQFAST: lambda: on_new_queue(ours.publish_many_sync),
         },
     )
-    add_rates(benchmark, report, server, f"publish_many of {work.messages:,}, sync", costs, {"raw": 0.9})
+    add_rates(report, "publish", server, f"publish_many of {work.messages:,}, sync", costs, {"raw": 0.9})
     raws, sync = ([cost.rate for cost in costs[side]] for side in ("raw", RQFAST))
     for what, side, against, theirs, goal in (
         (f"publish_many of {work.messages:,}, async", "async", f"raw: {shape}", raws, 0.9),
         ("publish_soon for each row, then flush, sync", "publish_soon", "publish_many, sync", sync, 0.5),
     ):
         rates = [cost.rate for cost in costs[side]]
-        report.add(benchmark, Row("publish", server.name, what, against, PER_SECOND, rates, theirs, goal))
+        report.add(Row("publish", server.name, what, against, PER_SECOND, rates, theirs, goal))

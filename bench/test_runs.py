@@ -5,18 +5,16 @@ from __future__ import annotations
 import time
 import uuid
 from collections.abc import Callable, Iterator
-from statistics import median
 from typing import Any
 
 import pytest
-from pytest_benchmark.fixture import BenchmarkFixture
 
 from rqfast import connect
 from tests.cluster import NO_SERVER, Cluster, find_rqlited
 
-from .harness.compare import RQFAST, add_rates, rounds_of
-from .harness.measure import Cost, stopwatch
-from .harness.report import Report
+from .harness.compare import PER_SECOND, RQFAST, add_rates, rounds_of
+from .harness.measure import Cost
+from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .harness.workload import Work, fill, queue_on
@@ -103,28 +101,28 @@ def rate(cluster: Cluster, side: Side, count: int) -> tuple[float, float]:
 
 @pytest.mark.timeout(600)
 @pytest.mark.full
-def test_one_hot_group(benchmark: BenchmarkFixture, node: Cluster) -> None:
+def test_one_hot_group(report: Report, node: Cluster) -> None:
     found: dict[str, list[tuple[float, float]]] = {name: [] for name in SIDES}
 
     def one_round() -> None:
         for name, (side, count) in SIDES.items():
             found[name].append(rate(node, side, count))
 
-    benchmark.pedantic(one_round, rounds=ROUNDS)
-    rates = {name: median(one for one, _ in results) for name, results in found.items()}
+    for _ in range(ROUNDS):
+        one_round()
+    rates = {name: [one for one, _ in results] for name, results in found.items()}
     for name, results in found.items():
-        benchmark.extra_info[name] = {
+        report.data[name] = {
             "messages a second": [round(one) for one, _ in results],
             "Raft entries a message": round(results[-1][1], 3),
         }
     for single, run in (tuple(SIDES)[::2], tuple(SIDES)[1::2]):
-        benchmark.extra_info[f"{run}: times {single}"] = round(rates[run] / rates[single], 1)
+        report.add(Row("runs", "1 node", run, single, PER_SECOND, rates[run], rates[single], None))
 
 
-@pytest.mark.benchmark(group="runs", timer=stopwatch)
 @pytest.mark.timeout(600)
 @pytest.mark.full(3)
-def test_worker(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
+def test_worker(server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     """Compare a worker with `run=` with one that claims each message alone."""
 
     def work_off(messages: int, run: int | None) -> Cost:
@@ -134,8 +132,7 @@ def test_worker(benchmark: Any, server: Server, report: Report, sizes: Sizes, ro
             return subscribed.work_off(server, queue, work, 1, run_limit=run)
 
     costs = rounds_of(
-        benchmark,
         rounds,
         {WITHOUT: lambda: work_off(sizes.worked_alone, None), RQFAST: lambda: work_off(sizes.scaled(8000), LIMIT)},
     )
-    add_rates(benchmark, report, server, f"a worker with `run={LIMIT}`, one group", costs, {WITHOUT: 20})
+    add_rates(report, "runs", server, f"a worker with `run={LIMIT}`, one group", costs, {WITHOUT: 20})

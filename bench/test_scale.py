@@ -19,7 +19,7 @@ from .harness.sizes import Sizes
 from .harness.workload import TEXT, queue_on
 
 GROUP = "scale"
-pytestmark = [pytest.mark.full(3), pytest.mark.benchmark(group=GROUP), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.full(3), pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
 
 PREFIX = "customer-"
@@ -79,7 +79,7 @@ def run_worker(server: Server, name: str, messages: int, prefix: str | None = PR
 
 
 @pytest.mark.own_server
-def test_worker(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
+def test_worker(server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     """The worker without a prefix has its own queue, so that it does not pay for the index of the prefix."""
     few, *many = sizes.groups
     sides = [(few, PREFIX), *((groups, prefix) for groups in many for prefix in (PREFIX, None))]
@@ -100,14 +100,14 @@ def test_worker(benchmark: Any, server: Server, report: Report, sizes: Sizes, ro
                 for side in sides[::-1] if n % 2 else sides:
                     worked[side].append(run_worker(server, names[side], sizes.handled, side[1]))
 
-    benchmark.pedantic(run, rounds=1)
+    run()
     rates = {side: [one.rate for one in results] for side, results in worked.items()}
     for groups in many:
         what = f"the README's worker, {groups:,} groups"
         for against, other in ((f"{few:,} groups", rates[few, PREFIX]), ("without a prefix", rates[groups, None])):
-            report.add(benchmark, Row(GROUP, server.name, what, against, "/s", rates[groups, PREFIX], other, 0.8))
+            report.add(Row(GROUP, server.name, what, against, "/s", rates[groups, PREFIX], other, 0.8))
         what = f"its first start, which creates the index, {groups:,} groups"
-        report.add(benchmark, Row(GROUP, server.name, what, "", "ms", [worked[groups, PREFIX][0].start], [], None))
+        report.add(Row(GROUP, server.name, what, "", "ms", [worked[groups, PREFIX][0].start], [], None))
 
 
 def delayed(queue: Queue, groups: int) -> None:
@@ -155,7 +155,7 @@ CALLS: dict[str, tuple[str, Callable[[Queue, int], None], Callable[[Queue], floa
 
 
 @pytest.mark.parametrize("state", CALLS)
-def test_ten_times_the_groups(benchmark: Any, server: Server, report: Report, sizes: Sizes, state: str) -> None:
+def test_ten_times_the_groups(server: Server, report: Report, sizes: Sizes, state: str) -> None:
     what, fill, call = CALLS[state]
     many = sizes.groups[1]
     few = many // 10
@@ -171,9 +171,9 @@ def test_ten_times_the_groups(benchmark: Any, server: Server, report: Report, si
                 for queue, times in sides[::-1] if n % 2 else sides:
                     times.append(call(queue))
 
-    benchmark.pedantic(run, rounds=1)
+    run()
     what = f"{what}, {many:,} {state} groups"
-    add_claims(benchmark, report, GROUP, server.name, what, f"{few:,} groups", ours[WARM:], theirs[WARM:])
+    add_claims(report, GROUP, server.name, what, f"{few:,} groups", ours[WARM:], theirs[WARM:])
 
 
 def behind_a_full_limit(server: Server, sizes: Sizes, backlog: int) -> tuple[float, float, float]:
@@ -196,7 +196,7 @@ def behind_a_full_limit(server: Server, sizes: Sizes, backlog: int) -> tuple[flo
         return publishing * MS, claiming * MS, run_worker(server, name, sizes.handled).rate
 
 
-def test_full_limit(benchmark: Any, server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
+def test_full_limit(server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     backlog = sizes.groups[1]
     behind: list[tuple[float, float, float]] = []
     without: list[float] = []
@@ -205,9 +205,10 @@ def test_full_limit(benchmark: Any, server: Server, report: Report, sizes: Sizes
         without.append(behind_a_full_limit(server, sizes, 0)[2])
         behind.append(behind_a_full_limit(server, sizes, backlog))
 
-    benchmark.pedantic(run, rounds=min(rounds, MAX_BACKLOGS))
+    for _ in range(min(rounds, MAX_BACKLOGS)):
+        run()
     publishing, claiming, rates = map(list, zip(*behind, strict=True))
     what = f"first claim behind {backlog:,} groups of a full limit"
-    report.add(benchmark, Row(GROUP, server.name, what, "publishing them", "ms", claiming, publishing, 1, at_most=True))
+    report.add(Row(GROUP, server.name, what, "publishing them", "ms", claiming, publishing, 1, at_most=True))
     what = "the README's worker for other customers after that"
-    report.add(benchmark, Row(GROUP, server.name, what, "without this backlog", "/s", rates, without, 0.7))
+    report.add(Row(GROUP, server.name, what, "without this backlog", "/s", rates, without, 0.7))

@@ -7,7 +7,6 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import Any
 
 import orjson
 import pytest
@@ -23,13 +22,13 @@ from .harness.workload import Work, queue_on
 from .programs.memory import STATUS
 
 GROUP = "sizing"
-pytestmark = [pytest.mark.benchmark(group=GROUP), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.timeout(300)]
 ON_FILES_TOO = True
 
 MIB = 1 << 20
 
 
-def test_disk_space(benchmark: Any, report: Report, sizes: Sizes, tmp_path: Path) -> None:
+def test_disk_space(report: Report, sizes: Sizes, tmp_path: Path) -> None:
     messages = sizes.embedded
 
     def overhead(work: Work) -> float:
@@ -39,12 +38,12 @@ def test_disk_space(benchmark: Any, report: Report, sizes: Sizes, tmp_path: Path
         return (path.stat().st_size - sum(len(orjson.dumps(event)) for _, event in work.rows())) / messages
 
     works = Work(0, 1), Work(messages, 1), Work(messages, messages)
-    empty, one, many = benchmark.pedantic(lambda: [overhead(work) for work in works], rounds=1)
+    empty, one, many = [overhead(work) for work in works]
     for what, size in (("a message without its event", one - empty), ("a group with a short name", many - one)):
-        report.add(benchmark, Row(GROUP, "SQLite file", f"disk space of {what}", "", "bytes", [size], [], None))
+        report.add(Row(GROUP, "SQLite file", f"disk space of {what}", "", "bytes", [size], [], None))
 
 
-def test_largest_event(benchmark: Any, server: Server, report: Report, rounds: int) -> None:
+def test_largest_event(server: Server, report: Report, rounds: int) -> None:
     event = random.Random(0).randbytes(8 * MIB - 1).hex()
     times = []
 
@@ -54,14 +53,15 @@ def test_largest_event(benchmark: Any, server: Server, report: Report, rounds: i
         times.append((time.perf_counter() - start) * MS)
 
     with queue_on(server) as name, connect(server.url, queue=name) as queue:
-        benchmark.pedantic(publish, rounds=rounds)
+        for _ in range(rounds):
+            publish()
         assert queue.stats().messages == rounds
-    report.add(benchmark, Row(GROUP, server.name, "publish an event of 16 MiB", "", "ms", times, [], None))
+    report.add(Row(GROUP, server.name, "publish an event of 16 MiB", "", "ms", times, [], None))
 
 
 @pytest.mark.only(3)
 @pytest.mark.own_server
-def test_failover(benchmark: Any, server: Server, report: Report, rounds: int) -> None:
+def test_failover(server: Server, report: Report, rounds: int) -> None:
     cluster = server.database
     assert isinstance(cluster, Cluster)
     times = []
@@ -76,9 +76,10 @@ def test_failover(benchmark: Any, server: Server, report: Report, rounds: int) -
         leader.restart()
 
     with connect(server.url, timeout=60) as queue:
-        benchmark.pedantic(publish, rounds=rounds)
+        for _ in range(rounds):
+            publish()
         assert queue.stats().messages == 2 * rounds
-    report.add(benchmark, Row(GROUP, server.name, "publish just after the leader crashed", "", "ms", times, [], None))
+    report.add(Row(GROUP, server.name, "publish just after the leader crashed", "", "ms", times, [], None))
 
 
 @pytest.mark.full
@@ -86,17 +87,17 @@ def test_failover(benchmark: Any, server: Server, report: Report, rounds: int) -
 @pytest.mark.timeout(3600)
 @pytest.mark.skipif(not STATUS.exists(), reason="only Linux reports the peak memory in this way")
 @pytest.mark.parametrize("resumes", [False, True], ids=["plain", "resume"])
-def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, resumes: bool) -> None:
+def test_memory(server: Server, report: Report, sizes: Sizes, resumes: bool) -> None:
     def measure(messages: int) -> list[float]:
         command = [sys.executable, "-m", "bench.programs.memory", server.url, str(messages)]
         command += [f"rows-{messages}"] if resumes else []
         return [int(word) / MIB for word in subprocess.check_output(command).split()]
 
     few, many = sizes.memory // 10, sizes.memory
-    (small, few_ids), (large, many_ids) = benchmark.pedantic(lambda: (measure(few), measure(many)), rounds=1)
+    (small, few_ids), (large, many_ids) = (measure(few), measure(many))
     what = f"peak memory of `publish_many`{' with `resume=`' if resumes else ''}, {many:,} rows"
     for title, ours, theirs, goal in (
         (what, large, small, None),
         (f"{what}, without the returned ids", large - many_ids, small - few_ids, 1.1),
     ):
-        report.add(benchmark, Row(GROUP, server.name, title, f"{few:,} rows", "MiB", [ours], [theirs], goal, True))
+        report.add(Row(GROUP, server.name, title, f"{few:,} rows", "MiB", [ours], [theirs], goal, True))

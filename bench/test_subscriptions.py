@@ -11,14 +11,14 @@ import pytest
 from .harness.best import Best
 from .harness.claims import add_claims
 from .harness.compare import RQFAST, add_rates, rounds_of
-from .harness.measure import Cost, stopwatch
+from .harness.measure import Cost
 from .harness.report import Report
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .harness.workload import Work, fill, queue_on
 from .sides import ours, plain, subscribed
 
-pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="subscriptions"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 OWN_LOOP = "own loop"
 A_GROUP = 10
@@ -26,7 +26,6 @@ A_GROUP = 10
 
 @pytest.mark.parametrize(("concurrency", "groups"), [(64, 1000), (1024, 4000)])
 def test_worker(
-    benchmark: Any,
     server: Server,
     report: Report,
     best: Best,
@@ -46,7 +45,6 @@ def test_worker(
     def hand_loop(callers: int) -> Cost:
         return plain.claim_and_ack(server, max(sizes.plain_worked, callers), callers)
 
-    benchmark._timer = stopwatch
     sides: dict[str, Any] = {
         OWN_LOOP: lambda: filled(ours.claim_and_ack),
         RQFAST: lambda: filled(subscribed.work_off),
@@ -56,12 +54,12 @@ def test_worker(
         pool = best.of(f"httpx claim {server.name}", plain.CALLERS, hand_loop)[0]
         sides = {"httpx": lambda: hand_loop(pool), **sides}
         goals["httpx"] = 85
-    costs = rounds_of(benchmark, rounds, sides)
+    costs = rounds_of(rounds, sides)
     what = f"handler that does nothing, {concurrency:,} in flight, {groups:,} groups"
-    add_rates(benchmark, report, server, what, costs, goals)
+    add_rates(report, "subscriptions", server, what, costs, goals)
 
 
-def test_rows_of_a_table(benchmark: Any, server: Server, report: Report, sizes: Sizes) -> None:
+def test_rows_of_a_table(server: Server, report: Report, sizes: Sizes) -> None:
     """Compare claims from a table of 1,000,000 rows with one of 1,000."""
     least, most = sizes.depths[0], sizes.depths[-1]
 
@@ -82,6 +80,6 @@ def test_rows_of_a_table(benchmark: Any, server: Server, report: Report, sizes: 
             server.execute(f'DROP TABLE "{table}"')
         return found
 
-    theirs, mine = benchmark.pedantic(run, rounds=1)
+    theirs, mine = run()
     what = f"claim from a table of {most:,} rows in {most // A_GROUP:,} groups"
-    add_claims(benchmark, report, "subscriptions", server.name, what, f"of {least:,} rows", mine, theirs)
+    add_claims(report, "subscriptions", server.name, what, f"of {least:,} rows", mine, theirs)

@@ -7,7 +7,6 @@ import subprocess
 import sys
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pyarrow.parquet as pq
 import pytest
@@ -24,7 +23,6 @@ from .programs import tables
 pytestmark = [
     pytest.mark.only(0, 1),
     pytest.mark.full(1),
-    pytest.mark.benchmark(group="tables"),
     pytest.mark.timeout(3600),
 ]
 ON_FILES_TOO = True
@@ -69,7 +67,7 @@ def test_rates(comparison: Comparison, server: Server, sizes: Sizes, tmp_path: P
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 @pytest.mark.parametrize("form", ["parquet", "cursor"])
-def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, form: str, tmp_path: Path) -> None:
+def test_memory(server: Server, report: Report, sizes: Sizes, form: str, tmp_path: Path) -> None:
     def extra(rows: int) -> float:
         path = str(tmp_path / f"{rows}.{form}")
         (pq.write_table if form == "parquet" else tables.write_database)(tables.orders(rows, GROUPS), path)
@@ -79,7 +77,7 @@ def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, fo
         return int(output) / (1 << 20)
 
     many = min(sizes.memory, ROWS)
-    small, large = benchmark.pedantic(lambda: [extra(many // 10), extra(many)], rounds=1)
+    small, large = [extra(many // 10), extra(many)]
     what = f"extra memory for {many:,} rows from a {'Parquet file' if form == 'parquet' else 'cursor'}, without the ids"
     against = f"{many // 10:,} rows"
-    report.add(benchmark, Row("tables", server.name, what, against, "MiB", [large], [small], MAX_GROWTH, at_most=True))
+    report.add(Row("tables", server.name, what, against, "MiB", [large], [small], MAX_GROWTH, at_most=True))

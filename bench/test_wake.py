@@ -20,7 +20,7 @@ from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.workload import queue_on
 
-pytestmark = [pytest.mark.full, pytest.mark.benchmark(group="fleet"), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
 ON_FILES_TOO = True
 MESSAGES = 100
@@ -64,7 +64,7 @@ async def measure(url: str, queue: str, hub: str, worker: Any, results: Connecti
         return quantile(wakes, 0.5), quantile(claims, 0.5)
 
 
-def test_wake(benchmark: Any, server: Server, report: Report, rounds: int) -> None:
+def test_wake(server: Server, report: Report, rounds: int) -> None:
     ratios = []
 
     def one_round() -> None:
@@ -79,6 +79,7 @@ def test_wake(benchmark: Any, server: Server, report: Report, rounds: int) -> No
             worker.kill()
             ratios.append(wake / claim)
 
-    benchmark.pedantic(one_round, rounds=rounds)
+    for _ in range(rounds):
+        one_round()
     what = "until a worker in another process has a new message, against the time of a claim"
-    report.add(benchmark, Row("fleet", server.name, what, "", "x", ratios, [], 2.0, at_most=True))
+    report.add(Row("fleet", server.name, what, "", "x", ratios, [], 2.0, at_most=True))

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import pytest
 
@@ -21,7 +21,7 @@ from .programs import workers
 from .programs.job import Job
 from .programs.memory import STATUS
 
-pytestmark = [pytest.mark.against, pytest.mark.benchmark(group="older"), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.against, pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
 
 MESSAGES, MILLION = 40_000, 1_000_000
@@ -69,7 +69,7 @@ def test_workers(comparison: Comparison, server: Server, sizes: Sizes, older: Ol
 
 
 @pytest.mark.skipif(not STATUS.exists(), reason="only Linux reports the peak memory in this way")
-def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, older: Older) -> None:
+def test_memory(server: Server, report: Report, sizes: Sizes, older: Older) -> None:
     def measure(source: Path) -> float:
         server.drop(None)
         job = Job(server.url, sizes.scaled(300, server.nodes), 1000, MILLION)
@@ -77,6 +77,6 @@ def test_memory(benchmark: Any, server: Server, report: Report, sizes: Sizes, ol
         command = [sys.executable, "-m", "bench.programs.worker_memory", server.url, str(job.messages)]
         return int(subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(source)})) / 1e6
 
-    ours, theirs = benchmark.pedantic(lambda: (measure(CURRENT), measure(older.source)), rounds=1)
+    ours, theirs = (measure(CURRENT), measure(older.source))
     what = "peak memory of a worker with events of 1 MB"
-    report.add(benchmark, Row("older", server.name, what, older.name, "MB", [ours], [theirs], 1 + 100 / theirs, True))
+    report.add(Row("older", server.name, what, older.name, "MB", [ours], [theirs], 1 + 100 / theirs, True))

@@ -30,6 +30,8 @@ from urllib.parse import quote, urlsplit
 
 T = TypeVar("T")
 Auth = tuple[str, str]
+# Returns more flags for a node with this HTTP port and this Raft port.
+Advertise = Callable[[int, int], list[str]]
 
 START_SECONDS = 30.0
 MEMORY_BYTES = 6 << 30  # address space, so that a faulty server cannot use up the machine's memory
@@ -143,13 +145,14 @@ class Node:
         tls: tuple[Path, Path] | None = None,
         client: tuple[Path, Path] | None = None,
         binary: str | None = None,
+        advertise: Advertise | None = None,
         memory: int = MEMORY_BYTES,
     ) -> None:
         found = binary or find_rqlited()
         if found is None:
             raise ServerError(NO_SERVER)
         self.binary, self.node_id, self.auth, self.tls, self.memory = found, node_id, auth, tls, memory
-        self.args = list(args)
+        self.args, self._advertise = list(args), advertise
         self.folder = Path(tempfile.mkdtemp(prefix=f"rqfast-node-{node_id}-"))
         self.log = self.folder / "log"
         self.http_port = self.raft_port = 0
@@ -246,6 +249,8 @@ class Node:
         command = [sys.executable, "-I", "-S", "-c", _LAUNCH, str(self.memory), str(os.getpid()), self.binary]
         command += ["-node-id", self.node_id, "-http-addr", f"127.0.0.1:{self.http_port}"]
         command += ["-raft-addr", f"127.0.0.1:{self.raft_port}", *self.args]
+        if self._advertise:
+            command += self._advertise(self.http_port, self.raft_port)
         if self._join and not self._has_state:
             command += ["-join", ",".join(self._join), "-join-interval", "250ms", "-join-attempts", "100"]
         if self.tls:
@@ -352,13 +357,16 @@ class Cluster:
         tls: tuple[Path, Path] | None = None,
         client: tuple[Path, Path] | None = None,
         binary: str | None = None,
+        advertise: Advertise | None = None,
     ) -> None:
         self.auth = auth
         self.nodes: list[Node] = []
         self._leader: Node | None = None
         try:
             for number in range(1, n + 1):
-                self.nodes.append(Node(str(number), args=args, auth=auth, tls=tls, client=client, binary=binary))
+                self.nodes.append(
+                    Node(str(number), args=args, auth=auth, tls=tls, client=client, binary=binary, advertise=advertise)
+                )
             first, *others = self.nodes
             first.start()
             for node in others:

@@ -52,7 +52,6 @@ def blocks_of(values: Sequence[float]) -> list[float]:
 
 
 def add_claims(
-    benchmark: Any,
     report: Report,
     group: str,
     server: str,
@@ -70,10 +69,10 @@ def add_claims(
     extra = {f"p{p}_ms": round(quantile(ours, p / 100) * MS, 3) for p in (50, 99)} | {
         "max_ms": round(max(ours) * MS, 3)
     }
-    benchmark.extra_info[what] = extra
+    report.data[what] = extra
     row = Row(group, server, what, against, "ms", blocks_of(ours), blocks_of(theirs), goal, at_most=True, extra=extra)
-    report.add(benchmark, row)
+    report.add(row)
     if longest is not None:
         other = f"{against}: {max(theirs) * MS:.1f} ms; INSERT of one row: {max(beside) * MS:.1f} ms"
         what = f"{what}: longest single claim"
-        report.add(benchmark, Row(group, server, what, other, "ms", [max(ours) * MS], [], longest, at_most=True))
+        report.add(Row(group, server, what, other, "ms", [max(ours) * MS], [], longest, at_most=True))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any
 
 from .measure import Cost, quantile
 from .report import Report, Row, costs_of
@@ -25,23 +24,17 @@ FIGURES: dict[str, tuple[str, Callable[[Cost], float | None]]] = {
 Sides = dict[str, Callable[[], Cost]]
 
 
-def rounds_of(benchmark: Any, rounds: int, sides: Sides) -> dict[str, list[Cost]]:
-    """Run each side once per round. The time that pytest-benchmark shows is that of rqfast."""
+def rounds_of(rounds: int, sides: Sides) -> dict[str, list[Cost]]:
+    """Run each side once per round, and rqfast last."""
     costs: dict[str, list[Cost]] = {name: [] for name in sides}
-
-    def others() -> None:
-        for name, run in sides.items():
-            if name != RQFAST:
-                costs[name].append(run())
-
-    benchmark.pedantic(lambda: costs[RQFAST].append(sides[RQFAST]()), setup=others, rounds=rounds)
-    benchmark.extra_info["sides"] = costs_of(costs)
+    for name in sorted(sides, key=lambda name: name == RQFAST) * rounds:
+        costs[name].append(sides[name]())
     return costs
 
 
 def add_rates(
-    benchmark: Any,
     report: Report,
+    group: str,
     server: Server,
     what: str,
     costs: dict[str, list[Cost]],
@@ -52,16 +45,16 @@ def add_rates(
     for side, goal in goals.items():
         theirs = [cost.rate for cost in costs[side]]
         against = f"{side}, {costs[side][0].how}" if costs[side][0].how else side
-        row = Row(benchmark.group, server.name, what, against, PER_SECOND, ours, theirs, goal)
-        row.extra = benchmark.extra_info["sides"]
-        report.add(benchmark, row)
+        row = Row(group, server.name, what, against, PER_SECOND, ours, theirs, goal)
+        row.extra = costs_of(costs)
+        report.add(row)
 
 
 class Comparison:
     """Several sides that take turns, and the rows about them. A side that fails loses only its own rows."""
 
-    def __init__(self, benchmark: Any, report: Report, server: Server, rounds: int) -> None:
-        self._benchmark, self._report, self._server, self._rounds = benchmark, report, server, rounds
+    def __init__(self, report: Report, server: Server, rounds: int) -> None:
+        self._report, self._server, self._rounds = report, server, rounds
         self._costs: dict[str, list[Cost]] = {}
 
     @contextmanager
@@ -69,18 +62,14 @@ class Comparison:
         """Run all rounds, let the block add rows, and then raise the errors of the sides."""
         self._costs = {name: [] for name in sides}
         errors = []
-
-        def run() -> None:
-            for number in range(self._rounds):
-                for name in list(self._costs)[:: -1 if number % 2 else 1]:
-                    try:
-                        self._costs[name].append(sides[name]())
-                    except Exception as error:
-                        error.add_note(f"side: {name}")
-                        errors.append(error)
-                        del self._costs[name]
-
-        self._benchmark.pedantic(run, rounds=1)
+        for number in range(self._rounds):
+            for name in list(self._costs)[:: -1 if number % 2 else 1]:
+                try:
+                    self._costs[name].append(sides[name]())
+                except Exception as error:
+                    error.add_note(f"side: {name}")
+                    errors.append(error)
+                    del self._costs[name]
         yield
         if errors:
             raise ExceptionGroup("some sides failed", errors)
@@ -101,7 +90,7 @@ class Comparison:
             is_cost = figure != "rate"
             what = f"{what}: {figure}" if is_cost else what
             row = Row(group, self._server.name, what, against, FIGURES[figure][0], *values, goal, is_cost)
-            self._report.add(self._benchmark, row)
+            self._report.add(row)
 
     def add_older(self, what: str, ours: str, theirs: str, commit: str) -> None:
         """Add the rows against an older commit."""
@@ -115,7 +104,7 @@ class Comparison:
             against, goal = (LEGACY, goal) if theirs else ("", None)
             row = Row("programs", self._server.name, what, against, PER_SECOND, ours, theirs, goal)
             row.extra = costs_of(self._costs)[side]
-            self._report.add(self._benchmark, row)
+            self._report.add(row)
 
     def _values(self, side: str, figure: str) -> list[float]:
         return [value for value in map(FIGURES[figure][1], self._costs.get(side, [])) if value is not None]

@@ -37,25 +37,15 @@ class Cost:
         return None if total is None else total / self.messages * scale
 
 
-_elapsed = 0.0
-
-
-def stopwatch() -> float:
-    """Return the seconds spent in `measured` so far. As pytest-benchmark's clock, this excludes set-up."""
-    return _elapsed
-
-
 @contextmanager
 def measured(server: Server, messages: int, how: str = "") -> Iterator[Cost]:
     """Measure the body. Reading the server's counters is not timed."""
     cost = Cost(messages, how=how)
-    global _elapsed
     before, server_cpu = server.counters(), server.cpu()
     start, cpu = time.perf_counter(), time.process_time()
     yield cost
     cost.seconds = time.perf_counter() - start
     cost.cpu = time.process_time() - cpu
-    _elapsed += cost.seconds
     if server_cpu is not None and (now := server.cpu()) is not None:
         cost.server_cpu = now - server_cpu
     after = server.counters()

@@ -92,30 +92,32 @@ def spread_text(values: list[float], unit: str) -> str:
 
 
 class Report:
-    """The rows of a session."""
+    """What one long comparison has found. `machine` is shared by all of a run."""
 
-    def __init__(self) -> None:
-        self.machine: dict[str, str] = {}
+    def __init__(self, machine: dict[str, str]) -> None:
+        self.machine = machine
+        self.data: dict[str, Any] = {}
 
-    def add(self, benchmark: Any, row: Row) -> None:
-        """Add a row to the results of a benchmark."""
-        benchmark.extra_info.setdefault("rows", []).append(asdict(row))
+    def add(self, row: Row) -> None:
+        """Add a row to the tables."""
+        self.data.setdefault("rows", []).append(asdict(row))
 
-    def print(self, rows: list[Row]) -> None:
-        """Print all tables."""
-        console = Console(width=160)
-        for name, value in self.machine.items():
-            console.print(f"{name:>12}: {value}", highlight=False)
-        for group in dict.fromkeys((row.group, row.server) for row in rows):
-            table = Table("", "against", "rqfast", "other side", "ratio", "goal", "reached", title=", ".join(group))
-            for row in rows:
-                if (row.group, row.server) == group:
-                    table.add_row(*row.cells())
-            console.print(table)
+
+def print_tables(machine: dict[str, str], rows: list[Row]) -> None:
+    """Print all tables."""
+    console = Console(width=160)
+    for name, value in machine.items():
+        console.print(f"{name:>12}: {value}", highlight=False)
+    for group in dict.fromkeys((row.group, row.server) for row in rows):
+        table = Table("", "against", "rqfast", "other side", "ratio", "goal", "reached", title=", ".join(group))
+        for row in rows:
+            if (row.group, row.server) == group:
+                table.add_row(*row.cells())
+        console.print(table)
 
 
 def costs_of(costs: dict[str, list[Cost]]) -> dict[str, Any]:
-    """Return the costs per message of each side's median round, for extra_info."""
+    """Return the costs per message of each side's median round."""
     found: dict[str, Any] = {}
     for side, rounds in costs.items():
         cost = middle(rounds)

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
@@ -17,6 +17,7 @@ from tests.cluster import Cluster, Node, find_rqlited, free_port, run_servers_on
 from tests.contract.conftest import ClusterDatabase, EmbeddedDatabase
 from tests.devserver import DevDatabase, ask
 
+from .link import NO_DELAYS, Delays, Links
 from .machine import cores
 
 COUNTED = ("executions", "queries", "requests")
@@ -33,19 +34,21 @@ class Counters(NamedTuple):
 class Server:
     """A cluster or dev server to measure on."""
 
-    def __init__(self, name: str, database: Cluster | DevDatabase, folder: Path) -> None:
+    def __init__(self, name: str, database: Cluster | DevDatabase, folder: Path, links: Links) -> None:
+        self._links = links
         self.name, self.database, self.folder = name, database, folder
         self.nodes = len(database.nodes) if isinstance(database, Cluster) else 1
 
     @property
     def url(self) -> str:
         """The URL for `rqfast.connect`."""
-        return self.database.url
+        urls = self.database.urls if isinstance(self.database, Cluster) else [self.database.url]
+        return "http://" + ",".join(urlsplit(self._links.url(url)).netloc for url in urls)
 
     @property
     def leader_url(self) -> str:
         """The leader's URL."""
-        return self.database.leader().url if isinstance(self.database, Cluster) else self.database.url
+        return self._links.url(self.database.leader().url if isinstance(self.database, Cluster) else self.database.url)
 
     def query(self, sql: str, *parameters: object) -> list[tuple[Any, ...]]:
         """Run one read."""
@@ -125,6 +128,7 @@ class CurrentServer:
     """The server in use. Only one runs at a time, because idle nodes use the processor too."""
 
     def __init__(self) -> None:
+        self.delays = NO_DELAYS
         self._stack = ExitStack()
         self._server: Server | None = None
 
@@ -132,7 +136,7 @@ class CurrentServer:
         """Return it, or replace it if it has another size."""
         if self._server is None or self._server.nodes != nodes:
             self.close()
-            self._server = self._stack.enter_context(running(nodes))
+            self._server = self._stack.enter_context(running(nodes, delays=self.delays))
         return self._server
 
     def close(self) -> None:
@@ -142,27 +146,27 @@ class CurrentServer:
 
 
 @contextmanager
-def running(nodes: int, args: Sequence[str] = ()) -> Iterator[Server]:
+def running(nodes: int, args: Sequence[str] = (), delays: Delays = NO_DELAYS) -> Iterator[Server]:
     """Run an empty cluster on the servers' core. Without nodes it is a SQLite file."""
     if not nodes:
         with tempfile.TemporaryDirectory(prefix="rqfast-bench-") as folder:
             yield FileServer(Path(folder))
         return
     if find_rqlited() is None:
-        with _dev_server() as server:
+        with closing(Links(delays)) as links, _dev_server(links) as server:
             yield server
         return
     pins = cores()
     if pins is not None:
         # Go then uses as many threads at a time as there are cores in the set.
         run_servers_on(pins[0])
-    with Cluster(nodes, args=args) as cluster:
+    with closing(Links(delays)) as links, Cluster(nodes, args=args, advertise=links.flags) as cluster:
         name = "1 node" if nodes == 1 else f"{nodes} nodes"
-        yield Server(name, cluster, cluster.nodes[0].folder)
+        yield Server(name, cluster, cluster.nodes[0].folder, links)
 
 
 @contextmanager
-def _dev_server() -> Iterator[Server]:
+def _dev_server(links: Links) -> Iterator[Server]:
     port = free_port()
     with tempfile.TemporaryDirectory(prefix="rqfast-bench-") as folder:
         command = [sys.executable, "-m", "rqfast.cli", "dev", "--port", str(port), "--file", f"{folder}/queue.db"]
@@ -173,7 +177,7 @@ def _dev_server() -> Iterator[Server]:
                 os.sched_setaffinity(process.pid, pins[0])
             url = f"http://127.0.0.1:{port}"
             wait_until("the dev server to answer", lambda: _answers(url, process))
-            yield Server("dev server", DevDatabase(_Address(url)), Path(folder))  # type: ignore[arg-type]
+            yield Server("dev server", DevDatabase(_Address(url)), Path(folder), links)  # type: ignore[arg-type]
         finally:
             process.terminate()
             process.wait(timeout=20)

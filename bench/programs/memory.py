@@ -1,4 +1,4 @@
-"""Print the peak memory of `publish_many` and its result's size: `python -m bench.programs.memory URL MESSAGES [NAME]`."""
+"""Print the peak memory and result size of `publish_many`: `python -m bench.programs.memory URL MESSAGES [NAME]`."""
 
 from __future__ import annotations
 

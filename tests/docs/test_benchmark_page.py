@@ -48,7 +48,7 @@ def test_a_run_with_a_failure_is_written_with_only_its_measured_figures(tmp_path
     page, readme = written(Results.load(tmp_path / "results.json"), tmp_path)
 
     assert f"| program | 1 node |\n|---|---|\n| {WORKER} | 200 (0.5x) |\n| fleet | 12,300 |\n" in page
-    assert "| program | 1 node |\n|---|---|\n| a worker with default options | 200 |\n" in readme
+    assert "| program | 1 node |\n|---|---|\n| a worker with default options | 200 (0.5x) |\n" in readme
     assert f"| {WORKER} | 1 | 2 | 100 | 300 |" in page and page.count("| fleet |") == 1
     assert "| `second` | failed |\n| `third` | not run |" in page
     assert "77" not in page and "`first`" not in page
@@ -130,9 +130,7 @@ def test_the_programs_of_the_readme_are_measured():
             f"**rqfast loses:** {BATCHES} | 0.1x as fast as Redis",
             id="another-loss",
         ),
-        pytest.param(
-            [400], [], f"**rqfast loses:** {LOOP} | 0.5x as fast as a pure-Python client of rqlite", id="no-peers"
-        ),
+        pytest.param([400], [], f"**rqfast loses:** {LOOP} | 0.5x as fast as the pure-Python transport", id="no-peers"),
         pytest.param(
             [100],
             [(ONE, "Redis", [90, 160])],
@@ -140,7 +138,7 @@ def test_the_programs_of_the_readme_are_measured():
             id="within-the-spread",
         ),
         pytest.param(
-            [100], [], f"**Its lowest ratio:** {LOOP} | 2x as fast as a pure-Python client of rqlite", id="no-loss"
+            [100], [], f"**Its lowest ratio:** {LOOP} | 2x as fast as the pure-Python transport", id="no-loss"
         ),
         pytest.param([], [], "`publish`, one call at a time | 200", id="no-comparison"),
     ],

@@ -14,6 +14,7 @@ TEST_NAME = re.compile(r"`(\w+/\w+\.py::\w+)`")
 MAKEFILE = (ROOT / "Makefile").read_text(encoding="utf-8")
 # The folders of which `make check` runs nothing, with the reason.
 NOT_IN_CHECK = {
+    "benchmarks": "each test starts pytest or a cluster",
     "fuzz": "its tests search through many random inputs",
     "typing": "each test starts a type checker",
 }

@@ -1,0 +1,114 @@
+"""rqfast and the pure-Python transport on scratch tables, with the set-up that each needs between rounds."""
+
+from __future__ import annotations
+
+import re
+import ssl
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from functools import cache
+from typing import Any
+
+import httpx
+import orjson
+
+import rqfast
+
+from ..harness.target import TIMEOUT, Target
+from ..harness.workload import HOLDER, VISIBILITY
+from ..reference import AsyncRqliteTransport, Event, Lease, RqliteTransport, statements, wire
+from ..reference.statements import Statement
+
+Rows = list[tuple[str, Event]]
+
+
+class Rqfast:
+    """rqfast on a named queue. It decodes events into the same class as the other side."""
+
+    def __init__(self, target: Target, queue: str, stack: ExitStack) -> None:
+        self._url = target.url
+        self._options: dict[str, Any] = {
+            "queue": queue,
+            "auth": target.auth,
+            "discover": False,
+            "decode": Event.model_validate_json,
+        }
+        self.blocking = stack.enter_context(rqfast.connect(self._url, **self._options))
+
+    async def connect_async(self) -> Any:
+        return await rqfast.connect_async(self._url, **self._options)
+
+    def reset(self, rows: Rows) -> None:
+        """Leave only these messages in the queue."""
+        self.blocking.purge(everything=True)
+        self.blocking.publish_many(rows)
+
+    def claim_all(self, count: int) -> list[Any]:
+        return self.blocking.claim_many(HOLDER, VISIBILITY, count)
+
+    def publish_many(self, rows: Rows) -> None:
+        self.blocking.publish_many(rows)
+
+
+class PurePython:
+    """The pure-Python transport. Its set-up uses SQL, because its own calls would take longer than the rounds."""
+
+    def __init__(self, target: Target, queue: str, stack: ExitStack) -> None:
+        self._target = target
+        # It knows only the tables of the default queue. So each statement is renamed once, before it is first sent.
+        self._rename = cache(lambda sql: re.sub(r"\b(messages|groups)\b", rf"rqfast_{queue}_\1", sql))
+        self._execute(*statements.TABLES)
+        self.blocking = stack.enter_context(closing(_Blocking(target, self._renamed)))
+
+    async def connect_async(self) -> Any:
+        return _Async(self._target, self._renamed)
+
+    def reset(self, rows: Rows) -> None:
+        """Leave only these messages in the queue."""
+        fill = "INSERT INTO messages(group_id,event) SELECT value->>0, value->1 FROM json_each(?)"
+        empty = [["DELETE FROM messages"], ['DELETE FROM "groups"']]
+        # The last statement of TABLES adds the groups.
+        self._execute(*empty, [fill, orjson.dumps(rows).decode()], statements.TABLES[-1])
+
+    def claim_all(self, count: int) -> list[Any]:
+        self._execute(["UPDATE messages SET locked_by=?, lock_expiry=?", HOLDER, time.time() + VISIBILITY])
+        found = self._target.query(*self._renamed([statements.claimed(HOLDER)])[0])
+        return [Lease(seq, group, Event.model_validate_json(event), HOLDER) for seq, group, event in found]
+
+    def publish_many(self, rows: Rows) -> None:
+        """It has no such call. Its users write this loop, which keeps the order."""
+        for group, event in rows:
+            self.blocking.publish(group, event)
+
+    def _execute(self, *batch: Statement) -> None:
+        self._target.execute(*self._renamed(list(batch)))
+
+    def _renamed(self, batch: list[Statement]) -> list[Statement]:
+        return [[self._rename(sql), *parameters] for sql, *parameters in batch]
+
+
+Rename = Callable[[list[Statement]], list[Statement]]
+
+
+class _Blocking(RqliteTransport):
+    def __init__(self, target: Target, rename: Rename) -> None:
+        # The constructor of the base class would send a request without the credentials.
+        self._base_url, self._timeout, self._clock = target.url, TIMEOUT, time.time
+        self._session, self._rename = target.session(), rename
+
+    def _post(self, path: str, batch: list[Statement]) -> dict[str, Any]:
+        return super()._post(path, self._rename(batch))
+
+
+class _Async(AsyncRqliteTransport):
+    def __init__(self, target: Target, rename: Rename) -> None:
+        limits = httpx.Limits(max_connections=wire.POOL, max_keepalive_connections=wire.POOL)
+        client = httpx.AsyncClient(
+            limits=limits, trust_env=False, auth=target.auth, verify=ssl.create_default_context()
+        )
+        super().__init__(client, target.url, TIMEOUT)
+        self._rename = rename
+
+    async def _post(self, path: str, batch: list[Statement]) -> dict[str, Any]:
+        return await super()._post(path, self._rename(batch))

@@ -1,0 +1,171 @@
+"""rqfast against the pure-Python transport. A bare `pytest bench/` runs this file.
+
+Each kind of work is a group of pytest-benchmark. Its two entries run the same code on as many messages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from typing import Any
+
+import orjson
+import pytest
+from pytest_benchmark.fixture import BenchmarkFixture
+
+import rqfast
+from rqfast.devserver import DevServer
+from rqfast.sql import Statements
+
+from .harness.entry import TASKS, Entry
+from .harness.sizes import QUICK, Sizes
+from .harness.target import Target
+from .harness.workload import HOLDER, TEXT, VISIBILITY, Work
+from .reference import Event, wire
+from .sides.encoding import LANE, NOW, InPython, WithCore
+from .sides.transports import PurePython, Rows, Rqfast
+
+pytestmark = pytest.mark.timeout(1800)
+
+# Each side with its rounds. Those of rqfast are short, so it needs more for a steady figure.
+SIDES = {"rqfast": (Rqfast, 15), "pure-python": (PurePython, 5)}
+BLOCKING, IN_TASKS = "blocking", f"{TASKS}-tasks"
+GROUPS = 100
+
+each_side = pytest.mark.parametrize("side", SIDES)
+each_mode = pytest.mark.parametrize("mode", [BLOCKING, IN_TASKS])
+
+
+@pytest.fixture
+def entry(
+    benchmark: BenchmarkFixture, target: Target, sizes: Sizes, side: str, pytestconfig: pytest.Config
+) -> Iterator[Entry]:
+    kind, rounds = SIDES[side]
+    with ExitStack() as stack:
+        yield Entry(
+            benchmark, target, sizes, pytestconfig.option.rounds or (2 if sizes is QUICK else rounds), kind, stack
+        )
+
+
+def rows_of(messages: int, groups: int) -> Rows:
+    return [(f"g{n % groups}", Event(n, TEXT)) for n in range(messages)]
+
+
+def check_stored(entry: Entry, rows: Rows, *, in_order: bool = False) -> None:
+    """Fail unless the queue has each of these messages once, and none is claimed."""
+    stored = sorted(entry.stored(), key=lambda row: row[:1] if in_order else row)
+    assert stored == sorted((group, event.number, False) for group, event in rows), "lost, doubled or misplaced"
+
+
+def measure_publishes(entry: Entry, title: str, messages: int, work: Callable[[Rows], object], in_order: bool) -> None:
+    def prepare(count: int) -> Rows:
+        entry.side.reset([])
+        return rows_of(count, GROUPS)
+
+    entry.measure(title, messages, prepare, work, lambda rows: check_stored(entry, rows, in_order=in_order))
+
+
+@each_side
+@each_mode
+def test_publish(entry: Entry, mode: str) -> None:
+    def loop(rows: Rows) -> None:
+        for group, event in rows:
+            entry.side.blocking.publish(group, event)
+
+    if mode == BLOCKING:
+        measure_publishes(entry, f"publish, {mode}", 200, loop, in_order=True)
+    else:
+        # The requests of the pure-Python transport's tasks overtake each other.
+        work = entry.in_tasks(lambda queue, row: queue.publish(*row))
+        measure_publishes(entry, f"publish, {mode}", 512, work, in_order=False)
+
+
+@each_side
+def test_publish_many(entry: Entry) -> None:
+    measure_publishes(entry, "publish_many", 3000, entry.side.publish_many, in_order=True)
+
+
+@each_side
+@each_mode
+def test_claim_and_ack(entry: Entry, mode: str) -> None:
+    handled: list[int] = []
+
+    def prepare(count: int) -> Rows:
+        # Each message has its own group, so that no claim is empty.
+        entry.side.reset(rows := rows_of(count, count))
+        handled.clear()
+        return rows
+
+    def loop(rows: Rows) -> None:
+        queue = entry.side.blocking
+        for _ in rows:
+            lease = queue.claim(HOLDER, VISIBILITY)
+            handled.append(lease.event.number)
+            queue.ack(lease)
+
+    async def handle_one(queue: Any, _: object) -> None:
+        lease = await queue.claim(HOLDER, VISIBILITY)
+        handled.append(lease.event.number)
+        await queue.ack(lease)
+
+    def check(rows: Rows) -> None:
+        assert sorted(handled) == [event.number for _, event in rows], "lost or doubled"
+        check_stored(entry, [])
+
+    messages, work = (64, loop) if mode == BLOCKING else (192, entry.in_tasks(handle_one))
+    entry.measure(f"claim and ack, {mode}", messages, prepare, work, check)
+
+
+@each_side
+@each_mode
+def test_nack(entry: Entry, mode: str) -> None:
+    def prepare(count: int) -> list[Any]:
+        entry.side.reset(rows_of(count, count))
+        return entry.side.claim_all(count)
+
+    def loop(leases: list[Any]) -> None:
+        for lease in leases:
+            entry.side.blocking.nack(lease)
+
+    def check(leases: list[Any]) -> None:
+        check_stored(entry, rows_of(len(leases), len(leases)))
+
+    messages, work = (128, loop) if mode == BLOCKING else (512, entry.in_tasks(lambda queue, lease: queue.nack(lease)))
+    entry.measure(f"nack, {mode}", messages, prepare, work, check)
+
+
+@each_side
+def test_core(benchmark: BenchmarkFixture, side: str, sizes: Sizes, pytestconfig: pytest.Config) -> None:
+    """Build one request and read its reply. A database has answered it once, before the rounds."""
+    rows = list(Work(sizes.scaled(1000), GROUPS).rows())
+    request, reply = exchange_of(rows)
+    client = WithCore() if side == "rqfast" else InPython(request)
+
+    def send(body: bytes) -> bytes:
+        assert body == request
+        return reply
+
+    benchmark.group = f"core alone, {len(rows)} messages"
+    benchmark.extra_info["messages"] = len(rows)
+    rounds = pytestconfig.option.rounds or sizes.scaled(1000)
+    seqs = benchmark.pedantic(client.publish, (rows, send), rounds=rounds, warmup_rounds=10)
+    assert seqs == list(range(1, len(rows) + 1))
+
+
+def exchange_of(rows: list[tuple[str, Any]]) -> list[bytes]:
+    """Return the core's request for these messages and its reply. Check that it stores each of them once."""
+    bodies: list[bytes] = []
+
+    def send(body: bytes) -> bytes:
+        with target.session() as session:
+            reply = session.post(target.url + wire.TRANSACTION, body, headers={"Content-Type": "application/json"})
+        bodies.extend((body, reply.content))
+        return reply.content
+
+    with DevServer() as server, rqfast.connect(server.url):
+        target = Target("dev-server", server.url)
+        target.execute([Statements(None).queue["lane_open"], orjson.dumps([LANE]).decode(), NOW])
+        WithCore().publish(rows, send)
+        stored = target.query("SELECT group_id, event FROM messages ORDER BY seq")
+    assert [(group, orjson.loads(event)) for group, event in stored] == rows
+    return bodies

@@ -1,0 +1,125 @@
+"""`pytest bench/` is an ordinary suite of pytest-benchmark. These runs have tiny sizes, and no time is checked."""
+
+import json
+import os
+import ssl
+import subprocess
+import sys
+from collections import defaultdict
+from pathlib import Path
+
+import pytest
+
+import rqfast
+from tests.cluster import Cluster, free_port, make_certificate
+from tests.proxy import ProxiedCluster, contains
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+ROOT = Path(__file__).parents[2]
+CALLS = [f"{call}, {mode}" for call in ("publish", "claim and ack", "nack") for mode in ("blocking", "64-tasks")]
+
+
+def bench(*arguments, status=0, **variables):
+    """Run pytest as a user would, and return its output."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")} | variables
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--quick", *arguments]
+    ran = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
+    assert ran.returncode == status, ran.stdout + ran.stderr
+    return ran.stdout + ran.stderr
+
+
+def test_each_kind_of_work_is_a_group_with_an_entry_for_each_side(tmp_path):
+    shown = bench("bench/", f"--benchmark-json={tmp_path}/run.json", f"--benchmark-histogram={tmp_path}/chart")
+    groups = defaultdict(list)
+    for entry in json.loads((tmp_path / "run.json").read_bytes())["benchmarks"]:
+        assert entry["stats"]["rounds"] >= 2 and entry["name"] in shown
+        groups[entry["group"]].append(entry)
+    kinds = []
+    for group, entries in groups.items():
+        assert [entry["params"]["side"] for entry in entries] == ["rqfast", "pure-python"]
+        [messages] = {entry["extra_info"]["messages"] for entry in entries}
+        kinds.append(group.partition(f", {messages} messages")[0])
+    assert sorted(kinds) == sorted([*CALLS, "publish_many", "core alone"])
+    assert len(list(tmp_path.glob("chart*.svg"))) == len(groups)
+
+
+def test_a_comparison_fails_for_the_one_entry_that_is_slower(tmp_path):
+    """With this timer each round takes one tick. The saved run is from another machine."""
+    (tmp_path / "ticks.py").write_text(
+        "import itertools\nticks = itertools.count(1.0)\ndef now(): return next(ticks)\n"
+    )
+    options = ["bench/", "-k", "publish_many", "--benchmark-timer=ticks.now", f"--benchmark-storage={tmp_path}/runs"]
+    bench(*options, "--benchmark-autosave", PYTHONPATH=str(tmp_path))
+    [file] = (tmp_path / "runs").rglob("*.json")
+    saved = json.loads(file.read_bytes())
+    ours, theirs = saved["benchmarks"]
+    ours["stats"]["median"] /= 2
+    saved["machine_info"]["node"] = "another"
+    file.write_text(json.dumps(saved))
+
+    options += ["--benchmark-compare", "--benchmark-compare-fail=median:50%"]
+    regressions = bench(*options, status=1, PYTHONPATH=str(tmp_path)).partition("Performance has regressed:")[2]
+    assert ours["name"] in regressions and theirs["name"] not in regressions
+
+
+def dump(cluster):
+    objects = cluster.query("SELECT type, name, sql FROM sqlite_master WHERE name NOT GLOB 'sqlite_*' ORDER BY name")
+    return objects, [cluster.query(f'SELECT * FROM "{name}"') for kind, name, _ in objects if kind == "table"]
+
+
+@pytest.mark.cluster
+def test_a_cluster_of_the_user_keeps_its_queues_and_its_password(tmp_path, monkeypatch):
+    if tls := make_certificate(tmp_path):
+        monkeypatch.setenv("SSL_CERT_FILE", str(tls[0]))
+    context = ssl.create_default_context() if tls else None
+    with Cluster(1, auth=("user", "s3cret@/"), tls=tls) as cluster:
+        for name in (None, "orders"):
+            with rqfast.connect(cluster.url, queue=name, ssl=context) as queue:
+                queue.publish("g0", {"number": 0})
+        before, entries = dump(cluster), cluster.raft_entries()
+        options = ["--url", cluster.url, "--rounds=1", f"--benchmark-json={tmp_path}/run.json"]
+        shown = bench("bench/", *options, RQFAST_QUEUE="orders")
+        assert dump(cluster) == before and cluster.raft_entries() > entries + 500
+        refusal = bench("bench/", "--url", cluster.url.replace("user", "other"), status=4)
+    assert "401" in refusal and "s3cret" not in shown + refusal + (tmp_path / "run.json").read_text(encoding="utf-8")
+
+
+@pytest.mark.cluster
+def test_a_lost_message_fails_its_side_and_leaves_no_table():
+    with Cluster(1) as cluster, ProxiedCluster(cluster) as proxied:
+        # The first five messages only open the connection.
+        proxied.leader_proxy().answer(200, b'{"results":[{},{}]}', match=contains("event) VALUES (?, ?)"), skip=5)
+        shown = bench("bench/", "--url", proxied.url, "-k", "publish_many", "--benchmark-disable", status=1)
+        assert "lost, doubled" in shown and "1 failed, 1 passed" in shown
+        assert dump(cluster) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [
+        (["--url", "queue.db"], "must name an rqlite cluster"),
+        (["--url", "http://127.0.0.1:{port}"], "no node of --url answered"),
+        (["--url", "{url}", "--full"], "empty their database"),
+        (["--url", "{url}", "bench/test_programs.py"], "empty their database"),
+        (["--url", "{url}", "--node-rtt", "5"], "start their own nodes"),
+        (["--nodes", "1", "--node-rtt", "5"], "needs three nodes"),
+        (["--rtt", "nan"], "between 0 and 1000"),
+    ],
+)
+def test_wrong_options_are_refused(dev_server, arguments, reason):
+    assert reason in bench("bench/", *(one.format(url=dev_server.url, port=free_port()) for one in arguments), status=4)
+
+
+def test_each_file_that_is_named_runs():
+    files = {f"bench/{file.name}" for file in (ROOT / "bench").glob("test_*.py")}
+    shown = bench(*files, "--collect-only", "-q")
+    missing = files - {line.partition("::")[0] for line in shown.splitlines()}
+    assert missing == ({"bench/test_harel.py"} if "harel is not installed" in shown else set())
+
+
+def test_a_long_comparison_reports_rows_and_nothing_to_the_plugin(tmp_path):
+    shown = bench("bench/", f"--results={tmp_path}/rows.json", "-k", "disk_space or publish_many")
+    [(name, found)] = json.loads((tmp_path / "rows.json").read_bytes())["benchmarks"].items()
+    assert name.endswith("test_disk_space") and found["outcome"] == "passed"
+    assert found["rows"][0]["what"] in shown and "Name (time in" not in shown
