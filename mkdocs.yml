@@ -81,6 +81,7 @@ validation:
 nav:
   - Start:
       - Start in five minutes: index.md
+      - Installing: installing.md
       - Tutorial: tutorial.md
       - When to use rqfast: when.md
   - Guide:
@@ -123,6 +124,7 @@ nav:
           - Metrics and tracing: reference/observe.md
       - Sizes and timeouts: limits.md
       - Benchmarks: benchmarks.md
+      - Compare the transports: comparing.md
       - Development server: dev-server.md
       - Soak: soak.md
       - Changelog: changelog.md

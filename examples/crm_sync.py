@@ -72,7 +72,7 @@ async def schema(db: Any) -> None:
         await db.execute("INSERT INTO sync_jobs(target, payload) VALUES('crm', ?)", payload)
 
 
-@worker.subscriber(crm, max_attempts=3, dead_letter=given_up, backoff=0.1)
+@worker.subscriber(crm, max_attempts=3, dead_letter=given_up, backoff=0.1)  # a real CRM needs minutes
 async def sync(change: Change, ctx: Context) -> Outcome:
     """Send one change at a time, in order. After an exception, it is retried after `backoff`."""
     if not await push(change, ctx.attempt):

@@ -53,7 +53,7 @@ def work(url: str, step: str) -> None:
     """Run one kind of worker until it is stopped."""
     worker = Worker(url, name=step)
 
-    @worker.subscriber(prefix=f"{step}/", concurrency=CUSTOMERS, max_attempts=5, dead_letter=True)
+    @worker.subscriber(prefix=f"{step}/", concurrency=CUSTOMERS, max_attempts=5, dead_letter=True, backoff=10)
     async def handle(order: dict[str, Any]) -> Ack:
         update = ["UPDATE orders SET state=? WHERE id=?", STATES[step], order["id"]]
         following = NEXT[step]

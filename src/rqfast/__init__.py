@@ -4,7 +4,7 @@ A worker calls your function for each message. You can also claim and ack yourse
 
 >>> import rqfast
 >>> worker = rqfast.Worker("queue.db")  # or "http://node1:4001,node2:4001,node3:4001"
->>> @worker.subscriber(prefix="customer-", max_attempts=5, dead_letter=True)
+>>> @worker.subscriber(prefix="customer-", max_attempts=5, dead_letter=True, backoff=30)
 ... async def ship(order, ctx):
 ...     print(ctx.group, order)
 >>> worker.run()

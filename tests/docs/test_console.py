@@ -15,7 +15,21 @@ from tests.docs.pages import ROOT, Block, blocks, pages, read
 from tests.docs.session import commands
 
 # Third-party programs.
-KNOWN = ("curl", "echo", "export", "pip", "rqlited", "sqlite3", ".", "docker", "kill", "kubectl", "taskiq", "uvicorn")
+KNOWN = (
+    "curl",
+    "echo",
+    "export",
+    "pip",
+    "pytest",
+    "rqlited",
+    "sqlite3",
+    ".",
+    "docker",
+    "kill",
+    "kubectl",
+    "taskiq",
+    "uvicorn",
+)
 
 
 def code(page: str) -> str:
@@ -107,6 +121,6 @@ def python_fault(words: list[str], page: str) -> str | None:
     if words[0] == "-m":
         module = words[1].replace(".", "/")
         there = any((ROOT / f"{module}{end}").is_file() for end in (".py", "/__main__.py"))
-        return None if there or words[1] in ("django", "pytest", "venv") else f"there is no module {words[1]}"
+        return None if there or words[1] in ("django", "pytest", "rqfast", "venv") else f"there is no module {words[1]}"
     saved = {block.title for block in blocks(page, "python")}
     return None if words[0] in saved or (ROOT / words[0]).is_file() else f"the page has no file {words[0]}"

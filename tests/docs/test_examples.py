@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.pages import Block, blocks, pages
+from tests.docs.pages import ROOT, Block, blocks, pages
 from tests.docs.programs import run_programs
 
 # A block with a title is a file that a reader saves. test_sessions.py tests those.
@@ -26,6 +26,15 @@ def missing(block: Block) -> set[str]:
 def test_they_are_found() -> None:
     assert len(EXAMPLES) >= 25
     assert {"docs/queue.md", "docs/subscriptions.md", "docs/monitoring.md"} <= {block.page for block in EXAMPLES}
+
+
+def test_each_worker_that_gives_up_has_a_back_off() -> None:
+    """Without one, a short outage uses all attempts of every message."""
+    texts = [block.text for page in pages() for block in blocks(page, "python")]
+    texts += [path.read_text(encoding="utf-8") for path in (ROOT / "examples").rglob("*.py")]
+    calls = [node for text in texts for node in ast.walk(ast.parse(text)) if isinstance(node, ast.Call)]
+    capped = [ast.unparse(call) for call in calls if any(one.arg == "max_attempts" for one in call.keywords)]
+    assert len(capped) >= 10 and [call for call in capped if "backoff=" not in call] == []
 
 
 @pytest.mark.slow
