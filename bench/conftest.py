@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from rqfast.redaction import redact_url
+from rqfast.database_url import parse_nodes
 from tests.cluster import find_rqlited
 
 from .harness import selection
@@ -41,7 +41,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--url", help="compare the transports on this rqlite cluster, in scratch tables")
     group.addoption("--rtt", type=milliseconds, default=0, metavar="MS", help="round trip between client and node")
     group.addoption("--node-rtt", type=milliseconds, default=0, metavar="MS", help="round trip between three nodes")
-    group.addoption("--rounds", type=int, default=0, help="rounds of each comparison")
+    group.addoption("--rounds", type=int, help="rounds of each comparison")
     group.addoption("--against", metavar="COMMIT", help="also run the main programs on this commit, in turns")
     group.addoption("--results", type=Path, metavar="FILE", help="run the long comparisons, and save their results")
     group.addoption("--resume", action="store_true", help="run only what is missing or has failed in --results")
@@ -66,7 +66,11 @@ def pytest_configure(config: pytest.Config) -> None:
         stack = ExitStack()
         config.add_cleanup(stack.close)
         config.stash[USERS_CLUSTER] = stack.enter_context(users_cluster(option.url, delays))
-        _results.machine |= {"server": redact_url(option.url), "pinning": "NOT pinned", "command": "pytest --url"}
+        _results.machine |= {
+            "server": ",".join(parse_nodes(option.url)[0]),
+            "pinning": "clients on all cores",
+            "command": "pytest --url",
+        }
         return
     everything = selection.named_paths(config) == {SHORT.parent} and not (option.keyword or option.markexpr)
     _results.whole = everything and not (option.quick or any(delays)) and bool(find_rqlited())
@@ -111,6 +115,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     wanted = [item for item in selection.select(config, items, _results.whole) if not _results.has(item.nodeid)]
     config.hook.pytest_deselected(items=[item for item in items if item not in wanted])
     items[:] = wanted
+    selection.check_saved_run(config, items)
     _results.expect(item.nodeid for item in items)
 
 
@@ -167,7 +172,7 @@ def sizes(request: pytest.FixtureRequest) -> Sizes:
 @pytest.fixture
 def rounds(request: pytest.FixtureRequest, sizes: Sizes) -> int:
     """The number of rounds."""
-    return int(request.config.getoption("rounds")) or sizes.rounds[nodes_of(request.node) != 1]
+    return request.config.option.rounds or sizes.rounds[nodes_of(request.node) != 1]
 
 
 @pytest.fixture

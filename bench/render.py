@@ -157,7 +157,7 @@ def headline(rows: list[Row]) -> str:
         cells = {row.server: f"{row.ratio:.2g}x as fast as {name_of(row)}" for row in weakest[::-1]}
         lines.append([f"{label} {weakest[0].what}", *(cells.get(place, "") for place in places)])
         if weakest[0].group == "peers":
-            text += " The last row has separate runs for each column. Its other queues\n"
+            text += " The last row is from separate runs against other queues. They\n"
             text += "also sync each message to disk, but keep only one copy."
     return f"{text}\n\n{table(['program', *places], lines)}"
 

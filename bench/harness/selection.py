@@ -25,14 +25,24 @@ ONLY_SHORT = "--url works only for a plain `pytest bench/`, because the long com
 def check_options(config: pytest.Config) -> None:
     """Raise UsageError if the options contradict each other."""
     option = config.option
-    if option.rounds < 0:
+    if option.rounds is not None and option.rounds < 1:
         raise pytest.UsageError(f"--rounds must be 1 or more, got {option.rounds}")
     if option.url is not None and (option.nodes or option.node_rtt):
         raise pytest.UsageError("--nodes and --node-rtt start their own nodes; pass either them or --url")
     if option.url is not None and is_long_run(config):
         raise pytest.UsageError(ONLY_SHORT)
-    if option.node_rtt and (option.nodes not in (None, "3") or find_rqlited() is None):
-        raise pytest.UsageError("--node-rtt needs three nodes; put rqlited on PATH, and leave out --nodes")
+    if option.node_rtt and option.nodes not in (None, "3"):
+        raise pytest.UsageError("--node-rtt needs three nodes; leave out --nodes")
+    if (option.node_rtt or option.nodes == "3") and find_rqlited() is None:
+        raise pytest.UsageError("three nodes need rqlited; put it on PATH, or name it in RQFAST_RQLITED")
+
+
+def check_saved_run(config: Any, items: list[pytest.Item]) -> None:
+    """Raise UsageError if `--benchmark-compare-fail` would pass only because the saved run has other entries."""
+    saved = {name for run in config._benchmarksession.compared_mapping.values() for name in run}
+    names = [item.nodeid for item in items if "target" in getattr(item, "fixturenames", ())]
+    if config.option.benchmark_compare_fail and names and saved.isdisjoint(names):
+        raise pytest.UsageError(f"the compared run has no entry like {names[0]}; save one with the same options first")
 
 
 def is_long_run(config: pytest.Config) -> bool:

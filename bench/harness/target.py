@@ -100,7 +100,9 @@ def users_cluster(url: str, delays: Delays) -> Iterator[Target]:
         except (requests.RequestException, RuntimeError, KeyError) as error:
             errors.append(f"{address}: {error}")
     if not found:
-        raise pytest.UsageError(f"no node of --url answered a query; check address and password. {'; '.join(errors)}")
+        raise pytest.UsageError(
+            f"no node of --url answered; check address, password and permissions. {'; '.join(errors)}"
+        )
     _, target = max(found, key=lambda probed: probed[0])
     round_trip = target.round_trip + delays.client
     with closing(Links(delays)) as links:
@@ -119,6 +121,8 @@ def _probe(target: Target) -> tuple[bool, Target]:
             times.append((time.perf_counter() - start) * 1000)
             reply.raise_for_status()
             wire.rows_of(reply.json())
+        # This changes nothing, but needs the permission to write.
+        target.execute(["SELECT 1"])
         reply = session.post(f"{url}&redirect", json=["SELECT 1"], timeout=PROBE_TIMEOUT, allow_redirects=False)
     round_trip = 2 ** int(math.log2(min(times))) if min(times) >= MIN_ROUND_TRIP else 0
     return not reply.is_redirect, replace(target, round_trip=round_trip)

@@ -20,11 +20,11 @@ ROOT = Path(__file__).parents[2]
 CALLS = [f"{call}, {mode}" for call in ("publish", "claim and ack", "nack") for mode in ("blocking", "64-tasks")]
 
 
-def bench(*arguments, status=0, **variables):
+def bench(*arguments, status=0, folder=ROOT, **variables):
     """Run pytest as a user would, and return its output."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")} | variables
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--quick", *arguments]
-    ran = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
+    ran = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
     assert ran.returncode == status, ran.stdout + ran.stderr
     return ran.stdout + ran.stderr
 
@@ -49,9 +49,9 @@ def test_a_comparison_fails_for_the_one_entry_that_is_slower(tmp_path):
     (tmp_path / "ticks.py").write_text(
         "import itertools\nticks = itertools.count(1.0)\ndef now(): return next(ticks)\n"
     )
-    options = ["bench/", "-k", "publish_many", "--benchmark-timer=ticks.now", f"--benchmark-storage={tmp_path}/runs"]
-    bench(*options, "--benchmark-autosave", PYTHONPATH=str(tmp_path))
-    [file] = (tmp_path / "runs").rglob("*.json")
+    options = [ROOT / "bench/test_transports.py::test_publish_many", "--benchmark-timer=ticks.now"]
+    bench(*options, "--benchmark-autosave", folder=tmp_path)
+    [file] = (tmp_path / ".benchmarks").rglob("*.json")
     saved = json.loads(file.read_bytes())
     ours, theirs = saved["benchmarks"]
     ours["stats"]["median"] /= 2
@@ -59,8 +59,9 @@ def test_a_comparison_fails_for_the_one_entry_that_is_slower(tmp_path):
     file.write_text(json.dumps(saved))
 
     options += ["--benchmark-compare", "--benchmark-compare-fail=median:50%"]
-    regressions = bench(*options, status=1, PYTHONPATH=str(tmp_path)).partition("Performance has regressed:")[2]
+    regressions = bench(*options, status=1, folder=tmp_path).partition("Performance has regressed:")[2]
     assert ours["name"] in regressions and theirs["name"] not in regressions
+    assert "has no entry like" in bench(*options, "--rtt=5", status=4, folder=tmp_path)
 
 
 def dump(cluster):
