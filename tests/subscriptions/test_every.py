@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -46,7 +46,7 @@ def test_a_run_has_its_payload_and_its_time() -> None:
             raise ValueError("the first attempt fails")
 
     with TestWorker(worker) as test:
-        start = datetime.fromtimestamp(test.clock.now).astimezone()
+        start = datetime.fromtimestamp(test.clock.now, UTC)
         test.advance(timedelta(days=1))
         day = f"{start.date() + timedelta(days=1)}"
         assert seen == [({"kind": "sales"}, f"{day}T02:00:00+01:00")] * 2
