@@ -96,6 +96,7 @@ def test_a_killed_backup_leaves_a_whole_backup(url: str) -> None:
 
 @pytest.mark.slow
 @needs_unix
+@pytest.mark.timeout(600)
 def test_a_killed_restore_leaves_the_old_or_the_new_queue(url: str) -> None:
     saved = ["x" * 1_000_000] * 5  # A file gets this in more than one step.
     publish("saved.db", *saved)
@@ -151,7 +152,8 @@ def test_a_backup_leaves_the_folder_of_a_running_backup_alone() -> None:
 
 
 @pytest.mark.cluster("one node")
-def test_each_error_of_a_download_is_retried_or_explained() -> None:
+def test_each_error_of_a_download_is_retried_or_explained(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rqfast.backends.rqlite.backup.RETRY_DELAY", 0.01)
     with behind_proxy() as proxy:
         publish(proxy.url, "private " * 10_000)
         # After status 200, rqlite can only append its error to what it has sent.

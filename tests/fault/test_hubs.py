@@ -7,7 +7,6 @@ import logging
 import os
 import signal
 import sys
-import time
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -116,7 +115,10 @@ def test_clients_share_transactions(url: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_publish_wakes_a_claim_of_another_process(url: str) -> None:
+def test_a_publish_wakes_a_claim_of_another_process(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    # No regular poll may find the message.
+    monkeypatch.setattr("rqfast.dispatch.poll_policy.FIRST_PAUSE", 60.0)
+
     async def scenario() -> None:
         options: dict[str, Any] = {"queue": queue_name(), "max_poll": 60.0}
         with HubInThread(url) as hub:
@@ -125,17 +127,15 @@ def test_a_publish_wakes_a_claim_of_another_process(url: str) -> None:
                 rqfast.connect_async(url, hub=hub.address, **options) as other,
             ):
                 claim = asyncio.ensure_future(worker.claim(wait=50.0))
-                # After 8 s, its polls are more than 5 s apart.
-                await asyncio.sleep(8.0)
+                assert await worker.claim() is None
                 # The transports of one process also wake each other. This one publishes from another process.
                 program = "import rqfast, sys; rqfast.connect(sys.argv[1], queue=sys.argv[2]).publish('g', 1)"
-                start = time.monotonic()
                 child = await asyncio.create_subprocess_exec(
                     sys.executable, "-c", program, url, options["queue"], env=os.environ | {"RQFAST_HUB": hub.address}
                 )
                 lease = await asyncio.wait_for(claim, 40.0)
                 assert lease is not None and lease.event == 1
-                assert await child.wait() == 0, time.monotonic() - start
+                assert await child.wait() == 0
                 await other.ack(lease)
 
     asyncio.run(scenario())
