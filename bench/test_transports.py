@@ -27,8 +27,9 @@ from .sides.transports import PurePython, Rows, Rqfast
 
 pytestmark = pytest.mark.timeout(1800)
 
-# Each side with its rounds. Those of rqfast are short, so it needs more for a steady figure.
-SIDES = {"rqfast": (Rqfast, 15), "pure-python": (PurePython, 5)}
+# Each side with its rounds where calls share commits. Those of rqfast are short, so it needs more for a steady figure.
+SIDES = {"rqfast": (Rqfast, 50), "pure-python": (PurePython, 4)}
+BLOCKING_ROUNDS = 12
 BLOCKING, IN_TASKS = "blocking", f"{TASKS}-tasks"
 GROUPS = 100
 
@@ -38,12 +39,16 @@ each_mode = pytest.mark.parametrize("mode", [BLOCKING, IN_TASKS])
 
 @pytest.fixture
 def entry(
-    benchmark: BenchmarkFixture, target: Target, sizes: Sizes, side: str, pytestconfig: pytest.Config
+    benchmark: BenchmarkFixture, target: Target, sizes: Sizes, side: str, request: pytest.FixtureRequest
 ) -> Iterator[Entry]:
     kind, rounds = SIDES[side]
+    if request.node.callspec.params.get("mode") == BLOCKING:
+        rounds = BLOCKING_ROUNDS
+    elif target.round_trip:
+        rounds = min(rounds, BLOCKING_ROUNDS)
     with ExitStack() as stack:
         yield Entry(
-            benchmark, target, sizes, pytestconfig.option.rounds or (2 if sizes is QUICK else rounds), kind, stack
+            benchmark, target, sizes, request.config.option.rounds or (2 if sizes is QUICK else rounds), kind, stack
         )
 
 
