@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pwd
 import shutil
 import subprocess
 import tempfile
@@ -108,6 +107,8 @@ class Postgres:
 
 def _other_user() -> str | None:
     """Return the user to run as if we are root, else None."""
+    import pwd  # Windows lacks it, and must be able to collect the benchmarks.
+
     if os.geteuid() != 0:
         return None
     for name in USERS:
