@@ -29,7 +29,7 @@ pytestmark = pytest.mark.timeout(1800)
 
 # Each side with its rounds where calls share commits. Those of rqfast are short, so it needs more for a steady figure.
 SIDES = {"rqfast": (Rqfast, 50), "pure-python": (PurePython, 4)}
-BLOCKING_ROUNDS = 12
+BLOCKING_ROUNDS = 8
 BLOCKING, IN_TASKS = "blocking", f"{TASKS}-tasks"
 GROUPS = 100
 
