@@ -168,7 +168,7 @@ def main() -> None:
         for _ in range(arguments.rounds):
             for work in works:
                 bench.round(work, peers)
-    results = list(bench.harness.results.values())
+    results = list(bench.results.values())
     console.print(f"Python {platform.python_version()}, SQLite {sqlite3.sqlite_version}, {platform.machine()}")
     show(results)
     if arguments.json:
