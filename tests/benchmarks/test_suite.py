@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import rqfast
+from bench.harness.target import Target
 from tests.cluster import Cluster, free_port, make_certificate
 from tests.proxy import ProxiedCluster, contains
 
@@ -94,6 +95,18 @@ def test_a_lost_message_fails_its_side_and_leaves_no_table():
         shown = bench("bench/", "--url", proxied.url, "-k", "publish_many", "--benchmark-disable", status=1)
         assert "lost, doubled" in shown and "1 failed, 1 passed" in shown
         assert dump(cluster) == ([], [])
+
+
+@pytest.mark.cluster
+def test_a_first_queue_that_is_created_during_a_run_stays():
+    with Cluster(1) as cluster:
+        with Target("url", cluster.url).scratch_queue() as scratch:
+            for name in (scratch, "orders"):
+                with rqfast.connect(cluster.url, queue=name) as queue:
+                    queue.publish("g", 1)
+        assert cluster.query("SELECT queue FROM rqfast_schema") == [("orders",)]
+        with rqfast.connect(cluster.url, queue="orders", create=False) as queue:
+            assert queue.claim().event == 1
 
 
 @pytest.mark.parametrize(

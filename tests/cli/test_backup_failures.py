@@ -96,7 +96,6 @@ def test_a_killed_backup_leaves_a_whole_backup(url: str) -> None:
 
 @pytest.mark.slow
 @needs_unix
-@pytest.mark.timeout(600)
 def test_a_killed_restore_leaves_the_old_or_the_new_queue(url: str) -> None:
     saved = ["x" * 1_000_000] * 5  # A file gets this in more than one step.
     publish("saved.db", *saved)

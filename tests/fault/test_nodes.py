@@ -192,9 +192,13 @@ def test_a_majority_is_lost_under_load_and_comes_back(
     followers = mortal.cluster.followers()
     for node in followers:
         end(node)
-    for _ in ("the calls in flight", "calls that begin without a majority"):
-        with within(6):
-            crew.wait_ended(time.monotonic_ns())
+    lost_at = time.monotonic_ns()
+    with within(6):
+        time.sleep(3)  # longer than the timeout, so all calls in flight end
+        crew.wait_ended(lost_at)
+    # Calls that began without a majority must end too.
+    with within(6):
+        crew.wait_ended(time.monotonic_ns())
     for node in followers:
         if node.paused:
             node.resume()

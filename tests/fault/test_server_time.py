@@ -156,10 +156,9 @@ def test_a_client_that_comes_when_nobody_could_write_counts_like_the_others(one:
     tell(one, -HOUR)()
 
     def new_claims() -> float:
-        view = one.open(timeout=30)
-        begun, lease = time.monotonic(), view.claim("new", SHORT)
+        lease = one.open(timeout=30).claim("new", SHORT)
         assert lease is not None and lease.group_id == "g"
-        return begun
+        return time.monotonic()
 
     with ThreadPoolExecutor(1) as pool:
         claimed = pool.submit(new_claims)
@@ -181,10 +180,9 @@ def test_a_client_that_comes_during_a_stall_counts_like_the_others(one: FaultyQu
     tell(one, -HOUR)()
 
     def new_claims() -> float:
-        view = one.open(timeout=30)
-        begun, lease = time.monotonic(), view.claim("new", SHORT)
+        lease = one.open(timeout=30).claim("new", SHORT)
         assert lease is not None and lease.group_id == "g"
-        return begun
+        return time.monotonic()
 
     with ThreadPoolExecutor(1) as pool, Moving(old):
         stall = one.proxy.delay(None, contains("moving"))

@@ -290,7 +290,7 @@ def test_a_run_is_settled_behind_a_hub_of_each_version(sources, version, tmp_pat
 
 
 @pytest.mark.parametrize("is_upgraded", [False, True])
-def test_the_groups_of_a_removal_that_the_release_did_not_finish_are_freed(sources, tmp_path, is_upgraded):
+def test_the_groups_of_a_removal_that_the_release_did_not_finish_are_freed(sources, release, tmp_path, is_upgraded):
     url = str(tmp_path / "queue.db")
     if is_upgraded:
         rqfast.connect(url).close()
@@ -308,6 +308,8 @@ with rqfast.connect({url!r}) as queue, contextlib.closing(sqlite3.connect({url!r
         queue.limit("a/", None)
     db.execute("DROP TRIGGER interrupt")
     assert db.execute("SELECT 1 FROM groups WHERE waits_for IS NOT NULL").fetchall()
+    if {RELEASES[release] < (4, 5)}:  # In later releases, a claim would finish the removal itself.
+        assert len(queue.claim_many(limit=5000)) < 5000
 """
     subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": str(sources["old"])}, check=True)
     with rqfast.connect(url) as queue:
