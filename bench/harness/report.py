@@ -92,7 +92,7 @@ def spread_text(values: list[float], unit: str) -> str:
 
 
 class Report:
-    """What one long comparison has found. `machine` is shared by all of a run."""
+    """What one long comparison has found. `machine` is shared by all comparisons."""
 
     def __init__(self, machine: dict[str, str]) -> None:
         self.machine = machine

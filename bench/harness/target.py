@@ -53,7 +53,7 @@ class Target:
 
     @contextmanager
     def scratch_queue(self) -> Iterator[str]:
-        """Give the name of a new queue. Afterwards, drop all tables and views that begin as its own do."""
+        """Give the name of a new queue. Afterwards, drop all tables and views with its prefix."""
         name, had_registry = f"bench_{uuid.uuid4().hex[:16]}", bool(self._drops("rqfast_schema"))
         try:
             yield name

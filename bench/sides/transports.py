@@ -77,7 +77,7 @@ class PurePython:
         return [Lease(seq, group, Event.model_validate_json(event), HOLDER) for seq, group, event in found]
 
     def publish_many(self, rows: Rows) -> None:
-        """It has no such call. Its users write this loop, which keeps the order."""
+        """Publish in a loop, because the pure-Python transport has no call for many messages."""
         for group, event in rows:
             self.blocking.publish(group, event)
 
