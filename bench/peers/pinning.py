@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 
@@ -19,4 +20,6 @@ def pin_process(pid: int, core: int) -> None:
     for task in Path(f"/proc/{pid}/task").iterdir():
         os.sched_setaffinity(int(task.name), {core})
         for child in (task / "children").read_text().split():
-            pin_process(int(child), core)
+            # A child may have ended since it was listed.
+            with suppress(FileNotFoundError, ProcessLookupError):
+                pin_process(int(child), core)
