@@ -16,6 +16,7 @@ MAKEFILE = (ROOT / "Makefile").read_text(encoding="utf-8")
 NOT_IN_CHECK = {
     "benchmarks": "each test starts pytest or a cluster",
     "fuzz": "its tests search through many random inputs",
+    "simulation": "each test starts a process that plays minutes or hours",
     "typing": "each test starts a type checker",
 }
 SAMPLE = """

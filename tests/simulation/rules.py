@@ -1,0 +1,262 @@
+"""What must hold in every simulation. Each rule yields its violations."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from itertools import pairwise
+from math import inf
+
+from tests.simulation.machine import REQUEST_TIMEOUT
+from tests.simulation.scenarios import HOUR
+from tests.simulation.world import RETRY_SECONDS, VISIBILITY
+
+RULES = []
+
+
+def rule(function):
+    RULES.append(function)
+    return function
+
+
+def by_group(records):
+    groups = defaultdict(list)
+    for record in records:
+        groups[record.job.group].append(record)
+    return groups.values()
+
+
+def calls_of(records):
+    return sorted({call for record in records for call in record.calls}, key=lambda call: call.began)
+
+
+def may_have_lost_its_lease(world, call):
+    """A plain handler also keeps running when its worker has stopped."""
+    is_abandoned = call.service.is_plain and call.ended > call.process.stopped
+    return is_abandoned or any(call.began < end + VISIBILITY and begin < call.ended for begin, end in world.outages)
+
+
+def counted_crashes(record):
+    """Return the interruptions that count for a message: its first one, and those that found it in a slot."""
+    return [one for n, one in enumerate(record.interruptions) if not n or record in one.charged]
+
+
+# -- order, loss and effects ------------------------------------------------------------------------------
+
+
+@rule
+def no_worker_fails(world):
+    yield from world.machine.errors
+
+
+@rule
+def no_message_is_lost(world):
+    for record in world.records.values():
+        if record.ended == inf or not (record.reason or any(call.result == "done" for call in record.calls)):
+            yield record
+
+
+@rule
+def each_group_keeps_its_order(world):
+    for records in by_group(one for one in world.records.values() if one.calls and one.reason != "expired"):
+        for record, following in pairwise(records):
+            earliest = record.calls[0].began if "run" in record.job.service.options else record.ended - 0.001
+            if following.calls[0].began < earliest or following.ended < record.ended:
+                yield record, following
+        for call, following in pairwise(calls_of(records)):
+            if following.began < call.ended and not may_have_lost_its_lease(world, call):
+                yield call, following
+
+
+@rule
+def effects_commit_once_and_in_order(world):
+    done = [one for one in world.records.values() if one.job.service.has_effects and not one.reason]
+    committed = {records[0].job.group: records for records in by_group(world.effects)}
+    yield from (records for records in by_group(done) if committed.pop(records[0].job.group, None) != records)
+    yield from committed
+
+
+@rule
+def only_an_interruption_repeats_finished_work(world):
+    for record in world.records.values():
+        done = [call for call in record.calls if call.result == "done" and not may_have_lost_its_lease(world, call)]
+        if max(len(done), record.steps) > 1 + len(record.interruptions):
+            yield record
+
+
+@rule
+def every_call_gets_the_published_events(world):
+    yield from range(world.changed_payloads)
+
+
+@rule
+def concurrency_and_limits_hold(world):
+    running = []
+    for call in world.calls:
+        running = [one for one in (*running, call) if one.ended > call.began]
+        same = [one for one in running if one.service is call.service]
+        if sum(one.process is call.process for one in same) > call.service.slots:
+            yield same
+        if sum(not may_have_lost_its_lease(world, one) for one in same) > call.service.limit.get("running", inf):
+            yield same
+
+
+@rule
+def messages_keep_their_expiry(world):
+    for record in world.records.values():
+        job, options = record.job, record.job.service.options
+        end = job.at + (job.expires or inf)
+        was_in_a_slot = any(record in one.charged or options.get("prefetch") == 0 for one in record.interruptions)
+        if record.calls and record.calls[0].began > end + 0.01 and not was_in_a_slot:
+            yield record
+        has_begun = any(call.ended - call.began > 2 + 3 * world.scenario.reply for call in record.calls)
+        if record.reason == "expired" and (record.ended < end or (has_begun and not world.outages)):
+            yield record
+
+
+# -- crashes and failures ---------------------------------------------------------------------------------
+
+
+@rule
+def a_message_causes_few_crashes(world):
+    for record in world.records.values():
+        limit = record.job.service.max_attempts
+        if record.crashes > limit + (limit > 1):
+            yield record
+
+
+@rule
+def a_kill_counts_only_for_the_slots(world):
+    for interruption in world.interruptions:
+        for service, count in Counter(one.job.service for one in interruption.charged).items():
+            if interruption.process and count > service.slots * service.batch:
+                yield interruption, count
+
+
+@rule
+def the_attempt_shows_repeated_work(world):
+    for record in world.records.values():
+        for call, following in pairwise(record.calls):
+            was_held = any(one.process is call.process for one in record.interruptions)
+            if call.result == "interrupted" and was_held and following.attempts[record] <= call.attempts[record]:
+                yield record
+
+
+@rule
+def a_message_fails_alone_and_with_all_its_attempts(world):
+    for record in world.records.values():
+        limit, failed = record.job.service.max_attempts, [call for call in record.calls if call.result == "failed"]
+        if (record.reason or "").startswith(("failed", "refused")) and limit > 1:
+            needed = 1 if record.reason == "refused" else limit
+            if len(failed) < needed or all(len(call.attempts) > 1 for call in failed):
+                yield record
+
+
+@rule
+def a_crash_makes_no_other_message_a_dead_letter(world):
+    """That ends where the message could have caused all these crashes, and was no suspect in the last one."""
+    for record in world.records.values():
+        limit, crashes = record.job.service.max_attempts, counted_crashes(record)
+        if not (record.reason or "").endswith("not tried again"):
+            continue
+        if len(record.interruptions if world.outages else crashes) < limit + (limit > 1):
+            yield record
+        elif limit > 1 and crashes[-1].culprit not in (None, record.seq):
+            since = [call for call in record.calls if call.began > crashes[-2].at]
+            had_outcome = any(call.result in ("failed", "waits", "asleep") for call in since)
+            if not had_outcome and max(record.job.seconds, world.records[crashes[-1].culprit].job.seconds) < HOUR:
+                yield record
+
+
+# -- costs ------------------------------------------------------------------------------------------------
+
+
+def claims_per_delivery(world, service):
+    """Return the claims for each message that went to a handler, was interrupted or became a dead letter."""
+    records = [one for one in world.records.values() if one.job.service is service]
+    used = sum(len(one.calls) + len(one.interruptions) + bool(one.reason) for one in records)
+    return sum(one.claims for one in records) / used
+
+
+@rule
+def a_message_needs_few_claims(world):
+    for service in world.scenario.services:
+        # By design, slow handlers return the rest of each run, and what `prefetch=` holds.
+        most = 3 * service.options.get("run", 1) + service.options.get("prefetch", 0)
+        if (claims := claims_per_delivery(world, service)) > most:
+            yield service, claims
+
+
+def is_suspect(record, call):
+    """Return whether a call may have to wait, because a second crash has found the message in a slot."""
+    crashes = [one for one in counted_crashes(record) if one.at < call.began]
+    since = [one.result for one in record.calls if crashes and crashes[-1].at < one.began < call.began]
+    had_outcome = {"failed", "waits", "asleep"} & set(since)
+    return len(crashes) > 1 and (not had_outcome or len(crashes) >= record.job.service.max_attempts)
+
+
+def waits(world, service):
+    """Yield each message that was ready for a call, since when it was, and when the call began."""
+    delay = max(RETRY_SECONDS, service.options.get("backoff", 0))
+    for records in by_group(one for one in world.records.values() if one.job.service is service):
+        free_at = 0.0
+        for record in records:
+            ready = max(free_at, record.job.at)
+            for call in record.calls:
+                leased = [one.at + VISIBILITY for one in record.interruptions if one.at < call.began]
+                if not is_suspect(record, call):
+                    yield record, max([ready, *leased]), call.began
+                # A batch keeps its messages while it is split.
+                is_split = call.result == "failed" and service.batch > 1
+                ready = inf if is_split else max(free_at, call.ended + max(delay, record.job.sleep))
+            free_at = max(free_at, record.ended)
+
+
+def excuses(world):
+    """Return the periods in which workers may start nothing: outages, and last chances until their outcome."""
+    periods = [(begin, end + REQUEST_TIMEOUT) for begin, end in world.outages]
+    for record in world.records.values():
+        limit = record.job.service.max_attempts
+        for crash in counted_crashes(record)[limit - 1 :] if 1 < limit < inf else ():
+            ends = [one.ended for one in record.calls if one.began > crash.at and one.result != "cancelled"]
+            is_clear = not any(crash.at < one.stopped < record.ended for one in world.processes)
+            periods.append((crash.at, min([record.ended, *(ends if is_clear else ())])))
+    return periods
+
+
+def idle_periods(world, service, process):
+    """Yield the periods in which a process had a free slot, and nothing happened."""
+    calls = [call for call in world.calls if call.process is process and call.service is service]
+    busy = [(call.began, call.ended, 1) for call in calls]
+    busy += [(one.ended, one.ended, 1) for one in world.records.values() if one.reason and one.job.service is service]
+    busy += [(*period, service.slots) for period in ((-inf, process.began), (process.stopped, inf), *excuses(world))]
+    running = 0
+    changes = sorted(change for begin, end, size in busy for change in ((begin, size), (end, -size)))
+    for (moment, size), (following, _) in pairwise(changes):
+        running += size
+        if running < service.slots:
+            yield moment, following
+
+
+def patience(world, service):
+    """Return how long polls, requests and `prefetch=` can take, in seconds."""
+    return 2 + 15 * world.scenario.reply + VISIBILITY * bool(service.options.get("prefetch"))
+
+
+@rule
+def no_ready_message_waits_next_to_a_free_slot(world):
+    for service in (one for one in world.scenario.services if not one.limit):
+        most = patience(world, service)
+        idle = [one for each in world.processes for one in idle_periods(world, service, each) if one[1] - one[0] > most]
+        for record, ready, began in waits(world, service):
+            if periods := [(begin, end) for begin, end in idle if min(end, began) - max(begin, ready) > most]:
+                yield ready, periods, record
+
+
+@rule
+def a_burst_leaves_nothing_that_is_ready(world):
+    ends = [one.stopped for one in world.processes if one.has_finished and world.scenario.processes == 1]
+    ends = [end for end in ends if not any(begin < end < over for begin, over in excuses(world))]
+    for service in (one for one in world.scenario.services if not one.limit):
+        for record, ready, began in waits(world, service):
+            if any(ready + patience(world, service) < end < began for end in ends):
+                yield record

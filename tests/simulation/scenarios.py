@@ -1,0 +1,165 @@
+"""What a simulation plays: subscriptions, messages and incidents. A seed draws them, or a name chooses fixed ones."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import dataclass, field
+from math import inf
+
+HOUR = 3600
+
+
+@dataclass(eq=False)
+class Service:
+    """A subscription. Its name is the prefix of its groups. `on_error` is "dead", "retry" or None."""
+
+    name: str
+    options: dict = field(default_factory=dict)
+    limit: dict = field(default_factory=dict)
+    is_plain: bool = False
+    has_effects: bool = False
+    on_error: str | None = None
+
+    @property
+    def max_attempts(self):
+        return self.options.get("max_attempts", inf)
+
+    @property
+    def batch(self):
+        return self.options.get("batch", 1)
+
+    @property
+    def slots(self):
+        return max(1, self.options.get("concurrency", 10) // self.batch)
+
+
+@dataclass(eq=False)
+class Job:
+    """A message, and what its handler does. `crashes`, `errors` and `waits` say for how many calls."""
+
+    service: Service = field(repr=False)
+    group: str
+    seconds: float = 0.0001
+    at: float = 0.0
+    expires: float | None = None
+    crashes: float = 0
+    errors: float = 0
+    errors_from: float = 0.0
+    waits: int = 0
+    has_step: bool = False
+    sleep: float = 0.0
+
+
+@dataclass
+class Incident:
+    """A "kill", "deploy" or "outage". It comes `delay` seconds after the handlers have seen that many messages."""
+
+    kind: str
+    seen: int
+    delay: float = 0.0
+    seconds: float = 0.0
+
+
+@dataclass
+class Scenario:
+    """With `is_supervised`, the leases of a dead process end at once, as with `rqfast work --processes`."""
+
+    services: list
+    jobs: list = field(repr=False)
+    incidents: list = field(default_factory=list)
+    processes: int = 1
+    reply: float = 0.002
+    is_burst: bool = False
+    is_supervised: bool = False
+    max_seconds: float = 48 * HOUR
+
+
+def capped(max_attempts):
+    return {"max_attempts": max_attempts, "dead_letter": True}
+
+
+def _service(dice, name):
+    pick = dice.choice
+    options = dict(pick([{}] * 4 + [
+        {"prefetch": 0}, {"prefetch": 30}, {"run": 20}, {"run": 5, "prefetch": 10},
+        {"batch": 16}, {"batch": 8, "prefetch": 16}, {"batch": 50, "run": 10}, {"batch": 100, "run": 100},
+    ]))  # fmt: skip
+    may_have_one = not options.get("prefetch") and "run" not in options
+    if max_attempts := pick([None, None, 2, 2, 2, 3, 3, 5, 1 if may_have_one else 2]):
+        options |= capped(max_attempts)
+    options |= pick([{}, {}, {}, {"concurrency": 1}, {"concurrency": 32}]) | pick([{}, {"backoff": 1}, {"backoff": 20}])
+    return Service(
+        name,
+        options,
+        limit=pick([{}] * 6 + [{"running": 3}, {"rate": (50, 2)}]),
+        is_plain=dice.random() < 0.2,
+        has_effects=dice.random() < 0.3,
+        on_error=pick([None, None, "dead", "retry"]),
+    )
+
+
+def _jobs(dice, service, longest):
+    pick = dice.choice
+    seconds, count = pick([(0.0001, 1200), (0.0001, 300), (0.005, 300), (0.3, 60), (10, 15)])
+    groups, expires = max(1, count // pick([1, 3, 40])), pick([None, None, None, 20, 200])
+    times = pick([[0], [0], [0, 29, 31, 65], range(0, 3 * longest + 1, longest // 4)])
+    jobs = [
+        Job(service, f"{service.name}{dice.randrange(groups)}", seconds * dice.uniform(1, 2), pick(times), expires)
+        for _ in range(count)
+    ]
+    always = inf if service.max_attempts < inf else 4
+    for job in dice.sample(jobs, pick([0, 3, 12])):
+        job.errors, job.waits = pick([0, 1, 1, always]), pick([0, 0, 1, 8])
+        if not service.is_plain:
+            job.has_step, job.sleep = pick([False, True]), pick([0, 0, 40]) * ("batch" not in service.options)
+    slow = dice.sample(jobs, pick([0, 1, 3]))
+    for job in slow:
+        job.seconds, job.errors, job.waits = longest * pick([0.1, 0.5, 1]), min(job.errors, 1), min(job.waits, 1)
+    for job in dice.sample(jobs, pick([0, 0, 1, 2])) + slow[: pick([0, 0, 1])]:
+        job.crashes = pick([1, 2, always, always])
+    return jobs
+
+
+def drawn(seed):
+    dice = random.Random(seed)
+    pick = dice.choice
+    services = [_service(dice, f"{name}/") for name in "abc"[: pick([1, 2, 2, 3])]]
+    [longest] = dice.choices([4, 60, 400, HOUR], [40, 42, 15, 3])
+    jobs = sorted((job for one in services for job in _jobs(dice, one, longest)), key=lambda job: job.at)
+    incidents = [
+        Incident(kind, dice.randrange(len(jobs)), pick([0, 0.003, 0.5, 30.2, longest / 2]), pick([1, 8, 100]))
+        for kind in dice.choices(["kill", "kill", "deploy", "outage"], k=pick([0, 1, 2, 5]))
+    ]
+    return Scenario(
+        services,
+        jobs,
+        incidents,
+        processes=pick([1, 1, 2, 3, 4]),
+        reply=pick([0.001, 0.001, 0.004, 0.02, 0.08, 0.08, 0.4, 2]),
+        is_burst=dice.random() < 0.2,
+        is_supervised=dice.random() < 0.3,
+    )
+
+
+def late_crash():
+    """An export kills its process after five minutes, while small messages keep coming."""
+    service = Service("a/", capped(2))
+    mails = [Job(service, "a/mail", at=at) for at in range(0, 1800, 10)]
+    return Scenario([service], [Job(service, "a/export", 305, crashes=inf), *mails], max_seconds=HOUR)
+
+
+def slow_neighbours():
+    """A worker with three videos and many clicks is killed once."""
+    videos, clicks = Service("video/"), Service("user/")
+    jobs = [Job(videos, f"video/{n}", 20) for n in range(3)] + [Job(clicks, f"user/{n % 2000}") for n in range(8000)]
+    return Scenario([videos, clicks], jobs, [Incident("kill", 5000)])
+
+
+def failures_after_a_kill():
+    """A worker is killed once. Afterwards, every fifth message fails in its first call."""
+    service = Service("user/", capped(2))
+    jobs = [Job(service, f"user/{n}", errors=n % 5 == 0, errors_from=1) for n in range(5000)]
+    return Scenario([service], jobs, [Incident("kill", 3000)])
+
+
+NAMED = {one.__name__: one for one in (late_crash, slow_neighbours, failures_after_a_kill)}
