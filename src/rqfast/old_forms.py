@@ -194,11 +194,11 @@ class OldContext:
     @property
     def collected(self: Any) -> tuple[Sequence[Any], Sequence[Any]]:
         """The messages and statements that will be committed with the acknowledgement."""
-        return self._delivery.publish or (), self._delivery.statements or ()
+        return self._delivery.progress.publish or (), self._delivery.progress.statements or ()
 
     def forget_collected(self: Any) -> None:
         """Discard these messages and statements."""
-        self._delivery.publish, self._delivery.statements = [], []
+        self._delivery.progress.publish, self._delivery.progress.statements = [], []
 
 
 def soak_keys(result: Any, missing: Sequence[str]) -> dict[str, Any]:

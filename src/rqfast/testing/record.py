@@ -115,7 +115,9 @@ class DeliveryLog(Hooks):
         is_batch = subscription.signature.takes_list
         payloads, contexts = (payload, context) if is_batch else ([payload], [context])
         deliveries = [
-            Handled(subscription.name, snapshot(item), one.group, one.attempt, one.id, steps=one._delivery.steps)
+            Handled(
+                subscription.name, snapshot(item), one.group, one.attempt, one.id, steps=one._delivery.progress.steps
+            )
             for item, one in zip(payloads, contexts, strict=True)
         ]
         self.deliveries += deliveries

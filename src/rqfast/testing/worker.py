@@ -218,8 +218,9 @@ class TestWorker(Deliveries):
         """Apply `timeout=` by the test's clock. Return the messages whose handlers were cancelled."""
         cancelled = set()
         for one in self._active():
-            if one.time_limit and not one.is_overdue and one.time_limit[0] <= self.clock.now + CLOCK_TOLERANCE:
-                one.time_limit[1]()
+            limit = one.progress.time_limit
+            if limit and not one.is_overdue and limit[0] <= self.clock.now + CLOCK_TOLERANCE:
+                limit[1]()
                 if one.subscription.signature.is_async:
                     cancelled.add(one.task)
         return {one for one in self._active() if one.task in cancelled}
@@ -344,7 +345,7 @@ class TestWorker(Deliveries):
         """Return when the next message becomes due, or the next lease has to be extended."""
         times = [one.until for one in await self._groups() if not self._is_runnable(one)]
         times += [self.clock.now + one.visibility / 2 + CLOCK_STEP for one in self._run.consumers if one.active]
-        times += [one.time_limit[0] for one in self._active() if one.time_limit and not one.is_overdue]
+        times += [limit[0] for one in self._active() if (limit := one.progress.time_limit) and not one.is_overdue]
         times.append(await self._worker_transport.worker_api.next_timer())
         for inbox in self._inboxes():
             times.append(await next_due(inbox, self.database, self.transport.worker_api.now()))

@@ -171,20 +171,20 @@ class Attempt(HandlerCall):
         if self._timer is not None:
             self._timer.cancel()
         first = self._deliveries[0]
-        self._timer = first.time_limit = None
+        self._timer = first.progress.time_limit = None
         if seconds is not None:
             self._timer = asyncio.get_running_loop().call_later(seconds, self._on_timeout)
-            first.time_limit = first.source.now() + seconds, self._on_timeout
+            first.progress.time_limit = first.source.now() + seconds, self._on_timeout
 
     def _on_timeout(self) -> None:
         first = self._deliveries[0]
-        outage = max(one.outage_seconds for one in self._deliveries)
+        outage = max(one.progress.outage_seconds for one in self._deliveries)
         if outage > self._excused and not self._timed_out:
             self._set_timer(outage - self._excused)
             self._excused = outage
             return
         if (self.task is None or self._timed_out) and not first.is_overdue:
-            first.is_overdue = True
+            first.progress.is_overdue = True
             log.error(
                 "%s and cannot be stopped; its group waits until it ends", first.overdue_text, extra=first.log_fields
             )

@@ -177,7 +177,7 @@ class Context(OldContext):
         """Publish messages with this message's Ack, or with the calling step. This needs `transactional=True`."""
         self._require_transactional("publish")
         if not self._call.steps.collect(messages, ()):
-            self._delivery.publish += messages
+            self._delivery.progress.publish += messages
 
     def execute(self, sql: str, *parameters: Any) -> None:
         """Run a statement with this message's Ack, or with the calling step. This needs `transactional=True`.
@@ -188,7 +188,7 @@ class Context(OldContext):
         self._require_transactional("execute")
         statements = check_statements([[sql, *parameters]], "execute")
         if not self._call.steps.collect((), statements):
-            self._delivery.statements += statements
+            self._delivery.progress.statements += statements
 
     def _require_transactional(self, method: str) -> None:
         if not self._delivery.subscription.transactional:

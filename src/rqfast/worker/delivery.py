@@ -8,14 +8,15 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import Context
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum, auto
+from threading import Lock
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from .._core import Lease
 from ..errors import LeaseLost
-from ..messages import PublishItem
 from .outages import OUTAGES, OutageBackoff, comes_from_outage
+from .progress import Progress
 
 if TYPE_CHECKING:
     from ..inbox.row import Row
@@ -31,8 +32,8 @@ T = TypeVar("T")
 Claimed: TypeAlias = "Lease[Any] | Row"
 """A claimed message: a lease of the queue, or a row of a table."""
 
-# A call to the queue that takes longer than this many seconds does not count for the handler's timeout.
-SLOW_CALL = 0.5
+# Two threads of a handler may need its `Progress` at once.
+_progress_lock = Lock()
 
 
 class State(Enum):
@@ -58,14 +59,7 @@ class Delivery:
         lease_lost: whether another worker may have the message now.
         duration: how long the handler ran, in seconds.
         error: the exception of the handler or of the decoder.
-        publish: messages to publish with the Ack, collected by `Context.publish`.
-        statements: statements to run with the Ack, collected by `Context.execute`.
-        steps: the steps of this attempt, by name. None until the step has a result.
-        saved: the saved results of steps, by name. None until they were read.
-        unsavable: the errors of steps whose function has succeeded, but whose result can never be saved.
-        time_limit: when the handler's time is over on the queue's clock, and what to call then. `TestWorker` needs it.
         has_returned: whether the handler has ended without an exception.
-        is_overdue: whether the handler has exceeded its timeout and cannot be stopped.
         rest: the messages behind it in its run that have no delivery of their own. An ack covers them too.
         position: its place in its run.
         held_since: when it began to wait for a slot, on the queue's clock.
@@ -88,14 +82,7 @@ class Delivery:
     lease_lost: bool = False
     duration: float = 0.0
     error: BaseException | None = None
-    publish: list[PublishItem] = field(default_factory=list)
-    statements: list[Any] = field(default_factory=list)
-    steps: dict[str, Any] = field(default_factory=dict)
-    saved: dict[str, Any] | None = None
-    unsavable: dict[str, Exception] = field(default_factory=dict)
-    time_limit: tuple[float, Callable[[], None]] | None = None
     has_returned: bool = False
-    is_overdue: bool = False
     rest: Sequence[Claimed] = ()
     position: int = 0
     held_since: float = 0.0
@@ -108,9 +95,26 @@ class Delivery:
     may_be_settled: bool = False
     was_refused: bool = False
     _started: float = -math.inf
-    _queue_calls: int = 0
-    _waits_since: float = 0.0
-    _outage_seconds: float = 0.0
+    _progress: Progress | None = None
+
+    @property
+    def progress(self) -> Progress:
+        """The state of its steps, effects and timeout. Most handlers have none, so this creates it."""
+        return self._progress or self._create_progress()
+
+    def _create_progress(self) -> Progress:
+        with _progress_lock:
+            self._progress = self._progress or Progress(self.subscription.timeout)
+            return self._progress
+
+    @property
+    def is_overdue(self) -> bool:
+        return self._progress is not None and self._progress.is_overdue
+
+    @property
+    def has_effects(self) -> bool:
+        """Whether the handler has collected messages or statements for its Ack."""
+        return self._progress is not None and bool(self._progress.publish or self._progress.statements)
 
     @property
     def group_id(self) -> str:
@@ -157,7 +161,8 @@ class Delivery:
     def fail(self, error: BaseException) -> None:
         """Note why the handler failed, and discard what it wanted to commit."""
         self.error = error
-        self.publish, self.statements = [], []
+        if self.has_effects:
+            self.progress.publish, self.progress.statements = [], []
 
     async def extend(self, visibility: float) -> float:
         """Extend the lease to `visibility` seconds from now, and return its new end on the queue's clock.
@@ -173,10 +178,7 @@ class Delivery:
     async def call_queue(self, what: str, call: Callable[[], Awaitable[T]]) -> T:
         """Make a call for the handler, and repeat it for as long as an outage lasts. The log names it by `what`."""
         backoff = OutageBackoff()
-        if not self._queue_calls:
-            self._waits_since = time.monotonic()
-        self._queue_calls += 1
-        try:
+        with self.progress.waiting_for_queue():
             while True:
                 try:
                     return await call()
@@ -185,17 +187,6 @@ class Delivery:
                         raise
                     log.warning("could not %s of %s, retrying: %s", what, self, error, extra=self.log_fields)
                 await backoff.wait()
-        finally:
-            self._outage_seconds = self.outage_seconds
-            self._waits_since = time.monotonic()
-            self._queue_calls -= 1
-
-    @property
-    def outage_seconds(self) -> float:
-        """How long the handler has waited for a database that did not answer."""
-        waited = time.monotonic() - self._waits_since if self._queue_calls else 0.0
-        is_slow = waited > min(SLOW_CALL, (self.subscription.timeout or SLOW_CALL) / 2)
-        return self._outage_seconds + waited * is_slow
 
     def is_outage(self, error: BaseException) -> bool:
         """Return whether the handler has failed because the worker's own database did not answer."""

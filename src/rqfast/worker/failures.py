@@ -209,10 +209,10 @@ class FailurePolicy:
         if self._gives_up(delivery, outcome):
             verb = "not done" if outcome.error is None else "failed"
             return _dead(f"{verb} after {_attempts(delivery)}", outcome.error)
-        if isinstance(outcome, Ack) and (delivery.publish or delivery.statements):
+        if isinstance(outcome, Ack) and delivery.has_effects:
             return Ack(
-                publish=[*outcome.publish, *delivery.publish],
-                with_statements=[*outcome.with_statements, *delivery.statements],
+                publish=[*outcome.publish, *delivery.progress.publish],
+                with_statements=[*outcome.with_statements, *delivery.progress.statements],
             )
         return outcome
 
@@ -249,7 +249,7 @@ def _dead(reason: str, error: str | None, with_statements: Sequence[Sequence[Any
 
 def _unsavable(delivery: Delivery) -> Dead | None:
     """Return a dead letter if each further delivery would repeat a step that has succeeded."""
-    for name, error in delivery.unsavable.items():
+    for name, error in delivery.progress.unsavable.items():
         return _dead(f"step {name!r} has run, but its result cannot be saved", describe_exception(error))
     return None
 

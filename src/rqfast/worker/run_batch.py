@@ -58,7 +58,7 @@ class RunBatch:
 
     async def _handle(self, part: list[Delivery]) -> None:
         for delivery in part:
-            delivery.steps = {}
+            delivery.progress.steps = {}
         if len(part) == part[0].size == 1:
             if part[0].has_started or self._consumer.held.may_start(part[0]):
                 await self._save(await self._runner.run(part))

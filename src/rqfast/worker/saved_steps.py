@@ -13,12 +13,12 @@ from .effects import StepEffects
 
 async def saved_results(delivery: Delivery) -> dict[str, Any]:
     """Return the results that this attempt and earlier ones have saved, by name."""
-    if delivery.saved is None:
+    if delivery.progress.saved is None:
         # Even a first attempt can find some, because a sleep and a stopped worker do not count.
         steps = await delivery.call_queue("read the steps", lambda: delivery.source.steps(delivery.message))
-        if delivery.saved is None:
-            delivery.saved = {name: step.result for name, step in steps.items()}
-    return delivery.saved
+        if delivery.progress.saved is None:
+            delivery.progress.saved = {name: step.result for name, step in steps.items()}
+    return delivery.progress.saved
 
 
 async def save_step(delivery: Delivery, step: StepEffects, result: Any) -> None:
@@ -35,10 +35,10 @@ async def save_step(delivery: Delivery, step: StepEffects, result: Any) -> None:
         delivery.lease_lost = True
         raise
     except (TypeError, InvalidMessage) as error:
-        delivery.unsavable[step.name] = error
+        delivery.progress.unsavable[step.name] = error
         raise
-    delivery.unsavable.pop(step.name, None)
-    delivery.steps[step.name] = (await saved_results(delivery))[step.name] = result
+    delivery.progress.unsavable.pop(step.name, None)
+    delivery.progress.steps[step.name] = (await saved_results(delivery))[step.name] = result
 
 
 async def _commit(delivery: Delivery, step: StepEffects, result: Any) -> Any:

@@ -146,7 +146,7 @@ class Steps(RunningSteps):
                 )
             self._calls[step.delivery, step.name] = step
             step.task, step.errors_before = current_task(), len(self._errors)
-            step.delivery.steps.setdefault(step.name, None)
+            step.delivery.progress.steps.setdefault(step.name, None)
             self._hold(step, 1)
         try:
             yield earlier
@@ -178,8 +178,8 @@ class Steps(RunningSteps):
         step.is_repeatable = True
         self._errors.append(error)
         is_sleeping = step.function is None and self.asleep is not None
-        if not is_sleeping and step.name not in (step.delivery.saved or ()):
-            step.delivery.steps.pop(step.name, None)
+        if not is_sleeping and step.name not in (step.delivery.progress.saved or ()):
+            step.delivery.progress.steps.pop(step.name, None)
         if self._is_closed and isinstance(error, Exception):
             _log_unnoticed(step, error)
 
@@ -400,14 +400,14 @@ class Steps(RunningSteps):
             coroutine.close()
         # The message wakes when its first sleep ends. The others must not start over then.
         longer, self._longer_sleeps = self._longer_sleeps, {}
-        new = [step for step in longer if step.name not in (step.delivery.saved or ())]
+        new = [step for step in longer if step.name not in (step.delivery.progress.saved or ())]
         await asyncio.gather(*(save_step(step.delivery, step, {"until": longer[step]}) for step in new))
 
 
 def _result(step: StepCall) -> Any:
     """Return a copy of the saved result, because the handler may change it and then repeat the step."""
-    assert step.delivery.saved is not None
-    result = step.delivery.steps[step.name] = step.delivery.saved[step.name]
+    assert step.delivery.progress.saved is not None
+    result = step.delivery.progress.steps[step.name] = step.delivery.progress.saved[step.name]
     return deepcopy(result)
 
 
