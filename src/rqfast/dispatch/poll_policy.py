@@ -40,9 +40,12 @@ class PollPolicy:
     def may_find_more(self, claim: Claim) -> bool:
         """Return True if a claim found nothing, but should poll again before it says so.
 
-        Its group may have reached a limit, which only the claim itself finds out. Then other groups are next.
+        Its group may have reached a limit, which only the claim itself finds out. Then other groups are next. Or it
+        has only woken groups of a lower priority, which became due before its own. That can take many requests, so
+        only the claim of a worker continues.
         """
-        return claim.group_filter is not None or self._marked_priority >= claim.min_priority
+        wakes_all = claim.may_overtake and claim.min_priority > 0
+        return wakes_all or claim.group_filter is not None or self._marked_priority >= claim.min_priority
 
     def polled(self, work: bool, next_ready: float | None) -> None:
         """Learn from a poll. `next_ready` is when the next blocked group becomes ready, or a timer is due."""

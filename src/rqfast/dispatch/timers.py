@@ -46,6 +46,7 @@ class DueTimers:
         self._texts = statements.operate
         self._reported: set[str] = set()
         self._ignored_until = -math.inf
+        self._last_due = math.inf
 
     @property
     def are_ignored(self) -> bool:
@@ -56,8 +57,16 @@ class DueTimers:
         """Return whether to run `query` after a poll. See `WorkFound` for `next_ready`."""
         return next_ready == 0 or (next_ready is not None and self._day is not None and self._day.needs_check)
 
+    def are_behind(self, next_ready: float | None, now: float) -> bool:
+        """Return whether timers may be left that were due at `now`. Each operation runs only some of them."""
+        return next_ready == 0 and self._last_due < now and not self.are_ignored
+
+    def on_failure(self) -> None:
+        self._last_due = math.inf
+
     def query(self, now: float) -> Query[AdminOperation[Any] | None]:
         """Return a query for the operation that runs the due timers. Its result is None if there are none."""
+        self._last_due = math.inf
         names = ["next_timer", "schedules_due"]
         query = Query(names, [[self._texts[name], now] for name in names], self._operation)
         return query if self._day is None else self._day.guard(query)
@@ -66,6 +75,7 @@ class DueTimers:
         next_timer, now = rows[0][0]
         if next_timer is None or next_timer > now:
             return None
+        self._last_due = next_timer
         runs: list[Any] = []
         for name, *stored in rows[1]:
             try:
@@ -112,6 +122,7 @@ class Timers:
         self._backend = backend
         self._due = DueTimers(backend.statements, backend.clock, backend.is_replicated)
         self.need_a_look: Callable[[float | None], bool] = self._due.need_a_look
+        self.are_behind: Callable[[float | None, float], bool] = self._due.are_behind
         self._running: asyncio.Task[None] | None = None
 
     @property
@@ -141,10 +152,10 @@ class Timers:
             operation = await self._dispatcher.query(self._due.query(self._backend.now()))
             if operation is not None:
                 await self._dispatcher.submit(operation)
-        except Closed:
-            pass
         except RqfastError as error:
-            log.warning("the timers of the queue could not be run, the next poll tries again: %s", error)
+            self._due.on_failure()
+            if not isinstance(error, Closed):
+                log.warning("the timers of the queue could not be run, the next poll tries again: %s", error)
 
     async def close(self) -> None:
         """Stop."""

@@ -227,12 +227,7 @@ class WaitingClaims:
         try:
             await self._dispatcher.opened()
             await self._choose_indexes(polled)
-            filters: list[ClaimFilter] = list(dict.fromkeys((one.min_priority, one.group_filter) for one in polled))
-            found = await self._find_work(filters)
-            if self._dispatcher.timers.need_a_look(found[filters[0]][1]):
-                # A timer may be due. It may publish a message for these claims, or remove the one that was found.
-                await self._dispatcher.timers.run(at_once=found[filters[0]][1] != 0)
-                found = await self._find_work(filters)
+            found = await self._find_work_after_timers(polled)
         except BaseException:
             self._claims = self._polled + self._claims
             raise
@@ -255,6 +250,22 @@ class WaitingClaims:
                 self._send(claim, now)
             else:
                 claim.resolve(claim.empty())
+
+    async def _find_work_after_timers(self, claims: list[Claim]) -> dict[ClaimFilter, WorkFound]:
+        """Poll, and run the timers that are due. They may publish a message, or remove the one that was found."""
+        timers, now = self._dispatcher.timers, self._backend.now()
+        filters: list[ClaimFilter] = list(dict.fromkeys((one.min_priority, one.group_filter) for one in claims))
+        found = await self._find_work(filters)
+        is_due = timers.need_a_look(found[filters[0]][1])
+        while is_due:
+            await timers.run(at_once=found[filters[0]][1] != 0)
+            found = await self._find_work(filters)
+            # A claim that does not wait must not miss the messages behind an expired one.
+            ending = {(one.min_priority, one.group_filter) for one in claims if one.wait_until <= time.monotonic()}
+            is_due = timers.are_behind(found[filters[0]][1], now) and any(
+                not found[one][0] for one in ending & found.keys()
+            )
+        return found
 
     async def _find_work(self, filters: list[ClaimFilter]) -> dict[ClaimFilter, WorkFound]:
         """Poll for the first filter, and for all others that may have work.
