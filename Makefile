@@ -15,7 +15,7 @@ help:
 	@echo 'make build      development environment in $(VENV), extension built in place'
 	@echo 'make unit       the tests in tests/unit'
 	@echo 'make contract   the rules of the queue on each engine; rqlited from PATH or RQFAST_RQLITED'
-	@echo 'make model      a million random steps against the model of the queue'
+	@echo 'make model      a million random steps against the model of the queue, and 500 simulations of workers'
 	@echo 'make soak       30 minutes of load while nodes, network and processes fail; ARGS="--minutes 5"'
 	@echo 'make sanitize   tests of the core built with -fsanitize=address,undefined (gcc or clang on Linux)'
 	@echo 'make test-windows   the tests of a wheel on Python for Windows, under Wine'
@@ -45,9 +45,9 @@ unit: build
 contract: build
 	@$(BIN)/python -m pytest tests/contract $(ARGS)
 
-# Takes about 20 minutes of CPU time. Each test runs in its own process.
+# Takes about 45 minutes of CPU time. Each test runs in its own process.
 model: build
-	@RQFAST_MODEL_STEPS=1000000 $(BIN)/python -m pytest tests/model/test_model.py tests/model/test_hub.py -n auto $(ARGS)
+	@RQFAST_MODEL_STEPS=1000000 RQFAST_SIMULATIONS=500 $(BIN)/python -m pytest tests/model/test_model.py tests/model/test_hub.py tests/simulation -n auto $(ARGS)
 
 soak: build
 	@$(BIN)/python -m tests.soak $(ARGS)

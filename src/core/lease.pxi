@@ -216,6 +216,11 @@ def has_expired(Lease lease not None):
     return lease._message_expiry != 0 and <double>lease._clock() > lease._message_expiry + 1e-5
 
 
+def may_expire(Lease lease not None):
+    """Return whether this is the first claim of a message that has `expires`."""
+    return lease._message_expiry != 0
+
+
 def event_size(Lease lease not None):
     """Return about how many bytes the event of a lease has as JSON. This neither unpacks it nor fails."""
     return _unpacked_size(lease.raw if lease._raw is None else lease._raw)

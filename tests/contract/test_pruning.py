@@ -105,3 +105,11 @@ def test_the_trial_of_a_removed_message_is_forgotten_after_30_days(q, clock):
         q.execute(f"INSERT INTO {q.table('trials')} VALUES(?,?)", name, clock() - days * DAY)
     q.open(clock=clock)
     assert q.sql(f"SELECT attempt FROM {q.table('trials')}") == [("new",)]
+
+
+def test_so_are_the_crashes_of_a_removed_row(q, clock):
+    q.open(clock=clock).publish("g", 1)
+    for name, days in (("old", 31), ("new", 29)):
+        q.execute(f"INSERT INTO {q.table('crashed')} VALUES(?,0,1,0,?)", name, clock() - days * DAY)
+    q.open(clock=clock)
+    assert q.sql(f"SELECT name FROM {q.table('crashed')}") == [("new",)]

@@ -193,7 +193,8 @@ class AdminCall:
             oracle.dead[message.seq] = DeadLetter(message, max(0, priority), "expired", message.error, oracle.time)
             oracle.drain(message.group)
         for message in [one for one in over if one.attempts][: self.step]:
-            message.expires = OVERDUE if message.attempts == 1 and message.holder not in (None, PARKED) else None
+            is_untouched = not message.was_retried and message.error is None and message.holder != PARKED
+            message.expires = OVERDUE if is_untouched else None
         oracle.next_timer = oracle.first_timer()
         return False
 
@@ -235,4 +236,6 @@ class AdminCall:
 
 
 def _as_new(letter: DeadLetter) -> Message:
-    return replace(letter.message, attempts=0, holder=None, held_until=0.0, error=letter.error, expires=None)
+    return replace(
+        letter.message, attempts=0, holder=None, held_until=0.0, error=letter.error, expires=None, was_retried=False
+    )

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import NamedTuple
 
-# The `expires` of a message whose time has ended during its first lease.
+# The `expires` of a message whose time has ended before any of its attempts had an outcome.
 OVERDUE = 32e9
 PARKED = "__parked__"
 # A deferral moves the clock at least this far, so that the message goes behind all that are due now.
@@ -49,6 +49,7 @@ class Message:
     error: str | None = None
     key: str | None = None
     expires: float | None = None
+    was_retried: bool = False
 
     # The sort key in the group.
     order = attrgetter("rank", "due", "seq")
@@ -301,6 +302,8 @@ class Oracle:
             message.due = self.time + float(one.argument)
         if one.how == "give back" or one.uncounted:
             message.attempts -= 1
+        else:
+            message.was_retried = True
         if one.uncounted:
             message.expires = None
 
@@ -361,7 +364,9 @@ class Oracle:
         expires = None if new.expires is None else ready + new.expires
         if new.if_waiting == REPLACE:
             waiting.event, waiting.headers, waiting.expires = new.event, new.headers, expires
-            waiting.attempts, waiting.error = 0, None
+            waiting.attempts, waiting.error, waiting.was_retried = 0, None, False
+        elif waiting.expires == OVERDUE:
+            waiting.expires = expires
         elif waiting.expires is not None:
             waiting.expires = expires and max(waiting.expires, expires)
 
@@ -395,11 +400,11 @@ class Oracle:
     def hand_out_run(self, token: str, visibility: float, group: str, limit: int, is_workers: bool) -> list[Message]:
         """Lease the first messages of this group, up to the first that is not due. Return them.
 
-        In the run of a worker, a message that was claimed before is alone.
+        In the run of a worker, a message is alone if it may have expired after a crash.
         """
         run = list(itertools.takewhile(lambda message: message.due <= self.time, self.of(group)))[:limit]
         if is_workers:
-            run = list(itertools.takewhile(lambda message: not message.attempts, run)) or run[:1]
+            run = list(itertools.takewhile(lambda m: not (m.attempts and m.expires) or m.was_retried, run)) or run[:1]
         self._hold(group, token, visibility, run)
         self.runs.add(token)
         return run

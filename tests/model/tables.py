@@ -139,7 +139,7 @@ class Tables:
             f"seq,m.group_id,event,rank,due,headers,published_at,attempts+(token NOTNULL),{lease},error,key,expires"
         )
         tables = f'"{self.names["messages"]}" m LEFT JOIN "{self.names["following"]}" USING(seq)'
-        return [f"SELECT {columns} FROM {tables} ORDER BY seq"]
+        return [f"SELECT {columns},retried NOTNULL FROM {tables} ORDER BY seq"]
 
     def followers_of(self, head: int) -> list[int]:
         """Return the seqs of the messages that depend on the lease of this head."""

@@ -637,7 +637,7 @@ FOLLOWERS: dict[str, list[Edit]] = {
     "an operation on a message misses the followers": [Edit("operate_followers", "seq=?3", "seq=-?3")],
     "each run of a worker gets the whole limit": [Edit("run_pick", "?4/count(*)", "?4+0*count(*)")],
     "the runs of a worker ignore the depth": [Edit("run_pick", "min(?2,", "min(?2+99,")],
-    "the run of a worker has messages that were claimed before": [Edit("run_pick", "attempts*?3", "0*?3")],
+    "the run of a worker ends at each message that was claimed before": [Edit("run_pick", "?3*(", "?3*(1 OR ")],
     "the runs of a worker have other tokens": [Edit("run_start", "h||'+'", "h||'0+'")],
 }
 MUTANTS = (

@@ -47,6 +47,7 @@ MAX_ROWS = {
     "ended": 0,
     "steps": 3,
     "imports": 7,
+    "crashed": 0,  # Only a row of a user table that is removed after a crash leaves one.
     "trials": 0,  # Only a crash during a last attempt leaves a row. tests/contract/test_pruning.py has one.
     "followers": 1,
 }

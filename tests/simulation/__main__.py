@@ -25,6 +25,10 @@ def result_of(world):
         "most_crashes": max(record.crashes for record in world.records.values()),
         "dead_letters": sum(record.reason is not None for record in world.records.values()),
         "claims": [round(rules.claims_per_delivery(world, one), 2) for one in world.scenario.services],
+        "longest_waits": {
+            one.name: round(max([0, *(began - ready for _, ready, began in rules.waits(world, one))]), 1)
+            for one in world.scenario.services
+        },
         "trace": hashlib.sha256(repr(calls).encode()).hexdigest(),
     }
 

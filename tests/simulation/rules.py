@@ -105,7 +105,8 @@ def messages_keep_their_expiry(world):
     for record in world.records.values():
         job, options = record.job, record.job.service.options
         end = job.at + (job.expires or inf)
-        was_in_a_slot = any(record in one.charged or options.get("prefetch") == 0 for one in record.interruptions)
+        holds_nothing = options.get("prefetch") == 0 or options.get("concurrency") == 1
+        was_in_a_slot = any(record in one.charged or holds_nothing for one in record.interruptions)
         if record.calls and record.calls[0].began > end + 0.01 and not was_in_a_slot:
             yield record
         has_begun = any(call.ended - call.began > 2 + 3 * world.scenario.reply for call in record.calls)

@@ -162,4 +162,43 @@ def failures_after_a_kill():
     return Scenario([service], jobs, [Incident("kill", 3000)])
 
 
-NAMED = {one.__name__: one for one in (late_crash, slow_neighbours, failures_after_a_kill)}
+def long_neighbour():
+    """A report of two hours runs next to an export that kills its process after 70 minutes."""
+    service = Service("a/", capped(2))
+    return Scenario([service], [Job(service, "a/export", 4200, crashes=inf), Job(service, "a/report", 2 * HOUR)])
+
+
+def polling_neighbour():
+    """An order with few attempts keeps polling next to an export with many, which kills its process."""
+    exports, orders = Service("export/", capped(6)), Service("order/", capped(2))
+    return Scenario(
+        [exports, orders], [Job(exports, "export/1", 10, crashes=inf), Job(orders, "order/1", 20, waits=30)]
+    )
+
+
+def _clicks(until):
+    clicks = Service("user/")
+    return clicks, [Job(clicks, f"user/{at}", at=at) for at in range(0, until, 5)]
+
+
+def last_chance_behind_a_video():
+    """An export has its last chance while a video runs for ten minutes."""
+    exports, videos, (clicks, jobs) = Service("export/", capped(2)), Service("video/"), _clicks(700)
+    jobs += [Job(exports, "export/1", 1, crashes=inf), Job(videos, "video/1", 600, at=50)]
+    return Scenario([exports, videos, clicks], sorted(jobs, key=lambda job: job.at))
+
+
+def last_chance_that_hangs():
+    """A handler takes two hours, and its worker is killed twice."""
+    exports, (clicks, jobs) = Service("export/", capped(2)), _clicks(200)
+    kills = [Incident("kill", 1, 2), Incident("kill", 1, 42)]
+    return Scenario([exports, clicks], [Job(exports, "export/1", 2 * HOUR), *jobs], kills)
+
+
+NAMED = {
+    one.__name__: one
+    for one in (
+        late_crash, slow_neighbours, failures_after_a_kill, long_neighbour, polling_neighbour,
+        last_chance_behind_a_video, last_chance_that_hangs,
+    )
+}  # fmt: skip

@@ -12,9 +12,12 @@ import pytest
 
 import rqfast
 from tests.moving.test_released_workers import ROOT, source_of
+from tests.simulation.scenarios import HOUR
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
+# `make model` plays 500.
+SEEDS = range(int(os.environ.get("RQFAST_SIMULATIONS", "16")))
 CURRENT = Path(rqfast.__file__).parents[1]
 
 # The rule that 0.2.0 breaks in each scenario, and for how many messages at least.
@@ -28,6 +31,36 @@ KNOWN_FAULTS = {
 def play(scenario, source=CURRENT):
     command = [sys.executable, "-m", "tests.simulation", str(scenario)]
     return json.loads(subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(source)}))
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_rule_is_broken(seed):
+    result = play(seed)
+    assert result["calls"] and not result["broken"], json.dumps(result, indent=2)
+
+
+@pytest.mark.parametrize(
+    ("name", "crashes", "dead_letters", "wait"),
+    [
+        ("late_crash", 3, 1, 0),
+        ("slow_neighbours", 0, 0, 2),
+        ("failures_after_a_kill", 0, 0, 2),
+        ("long_neighbour", 3, 1, 0),
+        ("polling_neighbour", 7, 1, 0),
+        ("last_chance_behind_a_video", 3, 1, 5),
+        ("last_chance_that_hangs", 0, 0, HOUR),
+    ],
+)
+def test_what_a_crash_costs(name, crashes, dead_letters, wait):
+    """`wait` is how long the quick messages of users may wait, in virtual seconds."""
+    result = play(name)
+    assert (result["broken"], result["most_crashes"], result["dead_letters"]) == ({}, crashes, dead_letters)
+    assert result["longest_waits"].get("user/", 0) <= wait
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_seed_repeats_exactly(seed):
+    assert play(seed) == play(seed)
 
 
 @pytest.mark.parametrize("name", KNOWN_FAULTS)

@@ -40,10 +40,7 @@ def only_a_crash_ends_a_worker_early(mix):
 def a_burst_leaves_nothing_that_is_ready(mix):
     for process in mix.processes:
         if process.exit_code == 0:
-            # A process that crashed may have delayed some suspects. They may have become due just now.
-            earlier = [one for one in mix.processes[: process.number] if one.skew == process.skew]
-            delayed = {group.head_seq for one in earlier for group in one.groups if group.state == "retrying"}
-            left = [one for one in process.groups if one.group_id.startswith(SHOP) and one.head_seq not in delayed]
+            left = [one for one in process.groups if one.group_id.startswith(SHOP)]
             assert not process.held, (process, process.held)
             assert all(one.state == "paused" or one.limited_by for one in left), (process, left)
 
@@ -73,12 +70,11 @@ def a_message_that_always_crashes_becomes_a_dead_letter(mix):
         assert plan.get("crashes") != "always" or seq in mix.dead, mix.calls_of[seq]
 
 
-def there_is_one_extra_attempt_and_it_runs_alone(mix):
-    for call in mix.calls:
-        if call.handler == "orders" and call.attempt > mix.options["max_attempts"]:
+def the_last_crash_of_a_message_is_alone(mix):
+    for calls in mix.calls_of.values():
+        for call in [one for one in calls if one.result == "crash"][mix.options["max_attempts"] :]:
             others = [other for other in mix.calls if other.began < call.ended and call.began < other.ended]
-            assert others == [call], call
-            assert call.result != "crash" or call is mix.calls_of[call.id][-1], mix.calls_of[call.id]
+            assert others == [call] and call is calls[-1], calls
 
 
 def an_attempt_never_repeats(mix):
@@ -193,7 +189,7 @@ CRASH_RULES = [
     no_message_is_lost,
     a_crash_makes_no_other_message_a_dead_letter,
     a_message_that_always_crashes_becomes_a_dead_letter,
-    there_is_one_extra_attempt_and_it_runs_alone,
+    the_last_crash_of_a_message_is_alone,
     an_attempt_never_repeats,
     only_failures_and_crashes_cost_an_attempt,
     only_a_crash_repeats_a_message_that_was_done,

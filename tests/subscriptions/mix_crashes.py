@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import json
 import random
+import sqlite3
 import time
 from collections import defaultdict
+from contextlib import closing
 from dataclasses import dataclass, field
 from math import inf
 
@@ -68,6 +70,8 @@ class CrashMix:
             "dead_letter": True,
             **(pick(({"prefetch": 0}, {"prefetch": 8}, {"run": 3}, {"run": 3, "prefetch": 6})) if seed % 2 else {}),
         }
+        if seed % 8 in (0, 6) and seed:
+            self.options |= {"batch": 3, "concurrency": 9}
         self.limit = pick(({}, {"running": 1}, {"running": 2}, {"rate": (15, VISIBILITY / 2)}))
         self.setup = Setup(folder, self.options, is_plain=seed // 2 % 2 == 1, mutant=mutant)
         self.processes, self.calls, self.plans, self.dead = [], [], {}, {}
@@ -142,7 +146,13 @@ class CrashMix:
     def _end_stall(self, queue):
         """Let the handlers turn quick again, but only when the worker has returned what it had claimed ahead."""
         held = queue.groups(state="running", prefix=SHOP, limit=10_000)
-        if len(held) <= self.options["concurrency"] + self.options.get("prefetch", 0):
+        # Suspects keep their leases while they wait for their turn.
+        waiting = "SELECT seq FROM messages WHERE crashes+(started NOTNULL)>1 AND started IS NOT attempts"
+        with closing(sqlite3.connect(self.setup.database, timeout=SECONDS)) as db:
+            suspects = {seq for (seq,) in db.execute(waiting)}
+        if len({one.head_seq for one in held} - suspects) <= self.options["concurrency"] + self.options.get(
+            "prefetch", 0
+        ):
             self.setup.stall.unlink()
 
     def _read_notes(self, process):

@@ -16,7 +16,7 @@ from dataclasses import asdict, dataclass
 from datetime import timedelta
 from pathlib import Path
 
-from rqfast import Context, Retry, Worker
+from rqfast import Context, Dead, Retry, Worker
 from tests.subscriptions.children import note
 
 CRASHED = 9
@@ -63,7 +63,10 @@ class Program:
         self.worker = Worker(
             setup.database, visibility=VISIBILITY, clock=setup.now, busy_timeout=BUSY_TIMEOUT, synchronous="NORMAL"
         )
-        self.worker.subscriber(name="orders", **setup.options)(self.handle_plain if setup.is_plain else self.handle)
+        handlers = (
+            (self.handle_list, self.handle_list_plain) if "batch" in setup.options else (self.handle, self.handle_plain)
+        )
+        self.worker.subscriber(name="orders", **setup.options)(handlers[setup.is_plain])
         for name in JOBS:
             self.declare_job(name)
 
@@ -103,6 +106,18 @@ class Program:
     def handle_plain(self, plan: dict, ctx: Context):
         with self.recorded("orders", ctx):
             list(self.work(plan, ctx))
+
+    async def handle_list(self, plans: list[dict], contexts: list[Context]):
+        return await asyncio.gather(*map(self.handle, plans, contexts), return_exceptions=True)
+
+    def handle_list_plain(self, plans: list[dict], contexts: list[Context]):
+        outcomes = []
+        for plan, ctx in zip(plans, contexts, strict=True):
+            try:
+                outcomes.append(self.handle_plain(plan, ctx))
+            except Exception as error:
+                outcomes.append(error)
+        return outcomes
 
     def work(self, plan, ctx):
         """Yield whatever an async handler must await."""
@@ -169,9 +184,8 @@ def work_until_done(setup):
 # -- replacements for mutants, which a child must be able to import ---------------------------------------
 
 
-async def find_always_crashed(trials, interrupted):
-    for delivery in interrupted:
-        delivery.trial = "any"
+def give_up_after_deliveries(failures, delivery):
+    return Dead("too many") if delivery.message.attempts > (delivery.subscription.max_attempts or 1000) else None
 
 
 async def keep_all(routes, consumer, claimed):

@@ -70,6 +70,8 @@ class Mix:
             "backoff": pick((None, None, 4)),
             **pick(({}, {"max_attempts": 3, "dead_letter": True})),
         }
+        if seed % 24 >= 16:
+            self.options |= {"batch": 3, "concurrency": 3, "run": self.options["run"] and 1}
         self.limit = pick(({}, {"running": 1}, {"running": 2}, {"rate": (3, 10)}))
         self.work_seconds = pick((0, 4, 4))
         self.clock = Clock()
@@ -92,7 +94,7 @@ class Mix:
             expires=pick((None, None, 2.5, 6.5, 50.5)),
             work_seconds=pick((0, self.work_seconds)),
             steps=pick((None, None, None, "in turn", "gather", "task group")),
-            sleep=pick((0, 0, 0, 7)),
+            sleep=pick((0, 0, 0, 7)) * ("batch" not in self.options),
             setbacks=setbacks,
         )
         self.jobs.append(job)
@@ -128,6 +130,10 @@ class Mix:
             return outcomes.get(call.result)
         finally:
             call.ended = self._next_event()
+
+    async def handle_list(self, numbers: list[int], contexts: list[Context]):
+        """Each message gets its own result. `tests/simulation` has batches that fail as a whole."""
+        return await asyncio.gather(*map(self.handle, numbers, contexts), return_exceptions=True)
 
     async def _work(self, job, ctx, fails):
         async def charge():
@@ -167,7 +173,7 @@ class Mix:
 
     async def play(self):
         worker = Worker(visibility=100_000, hooks=[self])
-        worker.subscriber(**self.options)(self.handle)
+        worker.subscriber(**self.options)(self.handle_list if "batch" in self.options else self.handle)
         async with TestWorker(worker, clock=self.clock, timeout=60) as test:
             queue = self._queue = test.transport
             if self.limit:

@@ -9,9 +9,9 @@ from contextlib import suppress
 import pytest
 
 from rqfast import ConfigError, Inbox, Retry, Worker
-from rqfast.worker import attempt, heartbeat, suspects
+from rqfast.worker import attempt, heartbeat
 from tests.subscriptions.place import SECONDS, run, serving, until
-from tests.subscriptions.table import DDL, ROLES, Table, take
+from tests.subscriptions.table import DDL, ROLES
 from tests.subscriptions.test_step_constructs import kit
 
 
@@ -149,112 +149,3 @@ def test_an_overdue_function_is_reported_and_keeps_its_group(place, caplog, monk
 
     run(scenario())
     assert seen == [1, 3, 2] and caplog.text.count(text) == 1
-
-
-# -- after a crash ----------------------------------------------------------------------------------------
-
-GROUPS = [f"{kind}/{n}" for kind in "ab" for n in range(3)]
-
-
-async def claim_and_crash(queue):
-    await queue.publish_many([(group, 1) for group in GROUPS])
-    for lease in await queue.claim_many(limit=len(GROUPS)):
-        await queue.release(lease.group_id)
-
-
-@pytest.mark.parametrize("options", [{}, {"run": 5}, {"prefetch": 20, "concurrency": 1}, {"batch": 2}], ids=str)
-def test_a_suspect_is_the_only_claimed_message(place, options, monkeypatch):
-    monkeypatch.setattr(suspects, "MIN_HOLD", SECONDS)
-    monkeypatch.setattr(suspects, "MAX_HOLD", SECONDS)
-    worker, held = place.worker(), []
-
-    async def handle(event):
-        held.append(len(place.held()))
-
-    async def handle_batch(events: list[int]):
-        await handle(events)
-
-    for kind in "ab":
-        declare = worker.subscriber(prefix=kind, name=kind, max_attempts=2, dead_letter=True, **options)
-        declare(handle_batch if "batch" in options else handle)
-
-    async def scenario():
-        async with place.connect() as queue:
-            await claim_and_crash(queue)
-        async with serving(worker):
-            await until(lambda: worker.counts.handled == len(GROUPS), "all messages")
-
-    run(scenario())
-    assert held == [1] * len(GROUPS)
-
-
-def test_a_slow_suspect_delays_only_other_suspects(embedded_place, monkeypatch):
-    monkeypatch.setattr(suspects, "MIN_HOLD", 0.02)
-    monkeypatch.setattr(suspects, "MAX_HOLD", 0.05)
-    worker, may_end, attempts = embedded_place.worker(), asyncio.Event(), []
-
-    @worker.subscriber()
-    async def handle(event, ctx):
-        attempts.append(ctx.attempt)
-        if ctx.group == "new":
-            may_end.set()
-        await may_end.wait()
-
-    async def scenario():
-        async with embedded_place.connect() as queue:
-            await claim_and_crash(queue)
-        async with serving(worker):
-            await until(lambda: attempts, "the first suspect")
-            await worker.publish("new", 1, delay=0.1)
-            await until(lambda: worker.counts.acked == 7, "all messages")
-
-    run(scenario())
-    assert attempts == [2, 1, 2, 2, 2, 2, 2]
-
-
-def test_messages_that_another_worker_retried_run_together(place):
-    worker, everyone = place.worker(), asyncio.Barrier(len(GROUPS))
-
-    @worker.subscriber()
-    async def handle(event):
-        await everyone.wait()
-
-    async def scenario():
-        async with place.connect() as queue:
-            await claim_and_crash(queue)
-            await queue.nack_many(await queue.claim_many(limit=len(GROUPS)))
-        async with serving(worker):
-            await until(lambda: worker.counts.acked == len(GROUPS), "all messages")
-
-    run(scenario())
-
-
-@pytest.mark.parametrize("crashed", [False, True])
-@pytest.mark.parametrize("token", ["token", None])
-def test_rows_are_kept_apart_after_a_crash_only(place, token, crashed):
-    table = Table(place.engine, place.database)
-    table.queue = place.queue
-    table.make()
-    table.add(*GROUPS, payload="1")
-    worker, inbox, everyone = place.worker(), table.box(token=token), asyncio.Barrier(len(GROUPS))
-    running, seen = set(), []
-
-    @worker.subscriber(inbox)
-    async def handle(event, ctx):
-        running.add(ctx.id)
-        seen.append((len(running), ctx.attempt))
-        await (asyncio.sleep(0.01) if crashed else everyone.wait())
-        running.remove(ctx.id)
-
-    async def scenario():
-        async with table.feed(inbox) as other:
-            for row in await take(other, len(GROUPS)):
-                await (other.extend([row], 0.001) if crashed else other.nack(row, 0.001))
-        async with serving(worker):
-            await until(lambda: worker.counts.acked == len(GROUPS), "all rows")
-
-    try:
-        run(scenario())
-    finally:
-        place.execute(f"DROP TABLE {table.name}")
-    assert seen == [(1 if crashed else n + 1, 2) for n in range(len(GROUPS))]

@@ -138,7 +138,7 @@ def test_a_batch_holds_one_message_of_a_group(place: Place) -> None:
     run(scenario())
 
 
-@pytest.mark.parametrize("wrong", ["raised", "too few", "no outcome"])
+@pytest.mark.parametrize("wrong", ["raised", "False", "too few", "no outcome"])
 def test_a_batch_that_fails_fails_each_of_its_messages(place: Place, wrong: str) -> None:
     async def scenario() -> None:
         worker = place.worker()
@@ -147,15 +147,19 @@ def test_a_batch_that_fails_fails_each_of_its_messages(place: Place, wrong: str)
         async def handle(numbers: list[int]) -> Any:
             if wrong == "raised":
                 raise ValueError("all of them")
-            return [] if wrong == "too few" else ["done"] * len(numbers)
+            return [] if wrong == "too few" else [wrong != "False" and "done"] * len(numbers)
 
         await publish(place, *((f"g{n}", n) for n in range(3)))
         async with serving(worker), place.connect() as transport:
             await until(lambda: worker.counts.dead == 3, "three dead letters")
-            assert (worker.counts.failed, worker.counts.retried) == (6, 3)
+            # In the last attempt, two calls with several messages raise before each has failed alone.
+            failed, retried = {"raised": (8, 3), "False": (6, 3)}.get(wrong, (3, 0))
+            assert (worker.counts.failed, worker.counts.retried) == (failed, retried)
             dead = await transport.dead_letters()
-        assert [one.reason for one in dead] == ["failed after 2 attempts"] * 3
-        said = {"raised": "all of them", "too few": "3 messages, got 0", "no outcome": "got str"}[wrong]
+        assert [one.reason for one in dead] == ["failed after 2 attempts" if retried else "no outcome"] * 3
+        said = {"raised": "all of them", "False": "got bool", "too few": "3 messages, got 0", "no outcome": "got str"}[
+            wrong
+        ]
         assert all(one.error is not None and said in one.error for one in dead)
 
     run(scenario())

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 import pytest
 
-from rqfast import Ack, Context, Counts, Retry, Worker
-from rqfast.worker import suspects
-from tests.subscriptions.place import run, until
+from rqfast import Ack, Context, Counts, Message, Retry, Worker
+from tests.subscriptions.place import SECONDS, run, until
 from tests.subscriptions.table import Table
 
 
@@ -39,7 +39,7 @@ def test_it_ends_after_retries_and_what_handlers_publish(place, options):
     assert run(scenario()).acked == 8 and sorted(mails) == [0, 1, 2, 3]
 
 
-def test_it_waits_for_nothing_that_is_not_ready(place):
+def test_it_waits_for_nothing_that_is_not_ready(place, caplog):
     worker, seen = place.worker(), []
 
     @worker.subscriber(prefix="a/")
@@ -64,26 +64,54 @@ def test_it_waits_for_nothing_that_is_not_ready(place):
 
     run(scenario())
     assert sorted(seen) == ["rate", "retried"]
+    assert [text for text in caplog.messages if "burst" in text] == [
+        "handle: the burst has left 5 messages: 1 in groups that another process has leased (if it has died, run again "
+        "when its leases have ended), 1 in groups that wait for a retry or a sleep, 1 not due yet, 1 held back by a "
+        "limit, 1 paused",
+        f"{place.queue}: the burst has left 1 message: 1 paused",
+    ]
 
 
 @pytest.mark.slow
-def test_it_waits_for_the_suspects_that_it_has_put_off(embedded_place, monkeypatch):
-    monkeypatch.setattr(suspects, "MIN_HOLD", 0.2)
-    monkeypatch.setattr(suspects, "MAX_HOLD", 0.3)
-    worker = embedded_place.worker()
-
-    @worker.subscriber()
-    async def handle(event):
-        await asyncio.sleep(0.15)
+@pytest.mark.parametrize("backlog", [{"delay": 100}, {"expires": 100}], ids=str)
+@pytest.mark.parametrize("options", [{"prefix": "a"}, {"group": "a"}, {"min_priority": 2}], ids=str)
+@pytest.mark.parametrize("taker", ["burst", "claim"])
+def test_it_finds_a_message_behind_a_backlog_of_other_groups(embedded_place, backlog, options, taker):
+    def later():
+        return time.time() + 1000
 
     async def scenario():
-        async with embedded_place.connect() as queue:
-            await queue.publish_many((f"g{n}", n) for n in range(6))
-            for lease in await queue.claim_many(limit=6):
-                await queue.release(lease.group_id)
-        return await worker.serve(burst=True)
+        async with embedded_place.connect(clock=time.time) as queue:
+            await queue.publish_many(Message(f"b{n}", n, **backlog) for n in range(12_000))
+            await queue.publish("a", "expired", priority=2, delay=200, expires=10)
+            await queue.publish("a", "ready", delay=300)
+        if taker == "claim":
+            async with embedded_place.connect(clock=later) as queue:
+                # With `min_priority`, only a claim that waits does work that grows with the queue.
+                wait = SECONDS if "min_priority" in options and "delay" in backlog else 0
+                return [(await queue.claim(wait=wait, **({"group_id": "a"} if "group" in options else options))).event]
+        worker, seen = embedded_place.worker(clock=later), []
+        worker.subscriber(**options)(lambda event: seen.append(event))
+        await worker.serve(burst=True)
+        return seen
 
-    assert run(scenario()).acked == 6
+    assert run(scenario()) == ["ready"]
+
+
+def test_it_says_which_rows_it_leaves(place, caplog):
+    table = Table(place.engine, place.database)
+    table.make()
+    table.add("a/1", locked_until=9e9, token="~other")
+    table.add("a/2", retry_at=9e9)
+    table.add("a/1", "a/1", "a/3", "b/1", payload="1")
+    worker = place.worker()
+    worker.subscriber(table.box().prefix("a/"))(print)
+    assert worker.run(burst=True).acked == 1
+    place.execute(f"DROP TABLE {table.name}")
+    assert (
+        "print: the burst has left 4 messages: 1 not due yet, 1 leased by another process or waiting for a retry, "
+        "2 waiting for other rows"
+    ) in caplog.messages
 
 
 def test_rows_of_a_table(embedded_place):

@@ -1056,7 +1056,7 @@ def test_the_traceback_begins_at_the_handler(
     async def waits(event: Any) -> Any:
         if colour == "async":
             raise OSError("no disk")
-        return 7  # no outcome
+        return False  # no outcome
 
     def plain(event: Any) -> None:
         raise OSError("no disk")

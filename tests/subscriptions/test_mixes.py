@@ -18,12 +18,13 @@ import pytest
 
 from rqfast import Context
 from tests.subscriptions import mix_crash_rules, mix_process
+from tests.subscriptions.crashing import make_suspects
 from tests.subscriptions.mix_crashes import CrashMix
 from tests.subscriptions.mixes import GROUPS, LIMITED, Mix
 from tests.subscriptions.place import SECONDS, run, serving, until
 
 # Set RQFAST_MIXES for a longer search.
-SEEDS = range(int(os.environ.get("RQFAST_MIXES", "16")))
+SEEDS = range(int(os.environ.get("RQFAST_MIXES", "24")))
 CRASH_SEEDS = SEEDS[: len(SEEDS) * 3 // 8]
 # Each commit moves the queue's time a little.
 MOMENT = 0.01
@@ -197,7 +198,7 @@ def test_the_rules_hold_through_crashes_and_outages(seed, tmp_path):
     check_crashes([seed], mix_crash_rules.CRASH_RULES, tmp_path)
 
 
-def test_an_extra_attempt_follows_a_plain_handler_in_the_same_slot(embedded_place):
+def test_a_last_chance_follows_a_plain_handler_in_the_same_slot(embedded_place):
     """The mixes only meet this by chance. The suspect waits for the ack before it, so the worker must send that."""
     seen, may_end = [], threading.Event()
     worker = embedded_place.worker()
@@ -209,19 +210,17 @@ def test_an_extra_attempt_follows_a_plain_handler_in_the_same_slot(embedded_plac
 
     async def scenario():
         async with embedded_place.connect() as queue:
-            await queue.publish("suspect", "suspect")
-            await queue.claim(visibility=1000)
-            await queue.release("suspect")
-            await queue.claim(visibility=1000)
+            await make_suspects(embedded_place, ["suspect"])
+            await queue.pause("suspect")
             await queue.publish("healthy", "healthy")
             async with serving(worker):
                 await until(lambda: seen, "the healthy message")
-                await queue.release("suspect")
+                await queue.resume("suspect")
                 attempts = f"SELECT 1 FROM {embedded_place.table('messages')} WHERE attempts=3"
                 await until(lambda: embedded_place.sql(attempts), "the claim of the suspect")
                 await asyncio.sleep(0.05)  # The worker is probably waiting for the slot after this.
                 may_end.set()
-                await until(lambda: worker.counts.acked == 2, "the extra attempt")
+                await until(lambda: worker.counts.acked == 2, "the last chance")
 
     run(scenario())
     assert seen == [("healthy", 1), ("suspect", 3)]
@@ -229,18 +228,17 @@ def test_an_extra_attempt_follows_a_plain_handler_in_the_same_slot(embedded_plac
 
 @pytest.mark.slow
 def test_runs_that_are_due_during_a_suspect_are_not_claimed_in_a_loop(embedded_place):
-    """The mixes only meet this by chance. The subscription of all groups gets the runs while it holds all claims."""
+    """The mixes only meet this by chance. The subscription of all groups gets runs whose jobs must wait."""
     fences = {}
     worker = embedded_place.worker()
 
-    # With a single job, the next claim would find nothing, and that ends the hold.
     @worker.every(timedelta(seconds=1), name="job 1")
     @worker.every(timedelta(seconds=1), name="job 2")
     async def job(_: None, ctx: Context):
         if "suspect" in fences:
             fences.setdefault("job", ctx.fence)
 
-    @worker.subscriber(max_attempts=3, dead_letter=True)
+    @worker.subscriber(max_attempts=2, dead_letter=True)
     async def handle(name: str, ctx: Context):
         async def are_runs_ready():
             await worker.transport.claim(group_id="another worker's group")  # Any client runs the timers.
@@ -250,10 +248,7 @@ def test_runs_that_are_due_during_a_suspect_are_not_claimed_in_a_loop(embedded_p
         await until(are_runs_ready, "a run of each job")
 
     async def scenario():
-        async with embedded_place.connect() as queue:
-            await queue.publish("suspect", "suspect")
-            await queue.claim()
-            await queue.release("suspect")
+        await make_suspects(embedded_place, ["suspect"])
         async with serving(worker):
             await until(lambda: "job" in fences, "the job")
 
@@ -264,8 +259,8 @@ def test_runs_that_are_due_during_a_suspect_are_not_claimed_in_a_loop(embedded_p
 # The child processes make these replacements.
 CRASH_MUTANTS = {
     "an interrupted last attempt is final": (
-        "worker.trials.Trials.find_crashed",
-        mix_process.find_always_crashed,
+        "worker.failures.FailurePolicy.attempts_exhausted",
+        mix_process.give_up_after_deliveries,
         mix_crash_rules.a_crash_makes_no_other_message_a_dead_letter,
     ),
     "held messages go back with an attempt": (

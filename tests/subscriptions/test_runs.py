@@ -11,6 +11,7 @@ import pytest
 from rqfast import Ack, Context, Dead, Drop, Hooks, Retry, RetryAfter, Worker, connect_async
 from rqfast.testing import TestWorker
 from tests.devserver import DevServer
+from tests.subscriptions.crashing import crash_in_slots
 from tests.subscriptions.place import Place, run, serving, until
 
 # Long enough never to end in a test.
@@ -147,7 +148,7 @@ def test_a_stop_returns_what_is_left(place: Place, how: str) -> None:
     run(scenario())
 
 
-def test_a_message_that_was_delivered_before_is_handled_alone(place: Place) -> None:
+def test_a_suspect_is_claimed_without_its_run(place: Place) -> None:
     """The first message of a run may have crashed its worker. The others must not become dead letters with it."""
 
     async def scenario() -> None:
@@ -163,9 +164,10 @@ def test_a_message_that_was_delivered_before_is_handled_alone(place: Place) -> N
             await fill(place, 3)
             assert len(await transport.claim_run("crashed", limit=2)) == 2
             assert await transport.release("g")
+            await crash_in_slots(place, 1, run=2)
             async with serving(worker):
                 await until(lambda: worker.counts.acked == 3, "all messages")
-        assert waiting == [[2, 1, 0], [2, 0], [1]]
+        assert waiting == [[3, 2, 0], [3, 1], [1]]
 
     run(scenario())
 

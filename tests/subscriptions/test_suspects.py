@@ -1,67 +1,148 @@
-"""A crash harms only the message that caused it."""
+"""A crash harms only the message that caused it. `tests/simulation` has slow handlers and several processes."""
 
 from __future__ import annotations
 
 import asyncio
+import time
+from collections import Counter
 
 import pytest
 
-from rqfast import Context
-from rqfast.worker import suspects
+from rqfast import Context, Message, Retry, RetryAfter
 from tests.subscriptions.children import Child, lines
+from tests.subscriptions.crashing import GROUPS, Together, capped, crash, crash_in_slots, make_suspects
 from tests.subscriptions.place import SECONDS, run, serving, until
 from tests.subscriptions.table import Table, take
 
-GROUPS = [f"g{n}" for n in range(4)]
+ALL = len(GROUPS)
 
 
-async def crash(queue):
-    """Claim all ready messages, and end their leases as a supervisor does when their process has died."""
-    for lease in await queue.claim_many(limit=1000):
-        await queue.release(lease.group_id)
+async def burst(place, handler, source=None, **options):
+    worker = place.worker()
+    worker.subscriber(source, name="handle", **options)(handler)
+    return await worker.serve(burst=True)
 
 
-class Together:
-    """A handler that records its attempt and how many calls run at once."""
-
-    def __init__(self):
-        self.running, self.seen = 0, []
-
-    async def __call__(self, event, ctx: Context):
-        self.running += 1
-        await asyncio.sleep(0.01)
-        self.seen.append((ctx.attempt, self.running))
-        self.running -= 1
+# -- the first crash --------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("reset", ["redrive", "replace"])
-def test_suspects_are_found_after_their_attempts_were_reset(place, reset):
-    worker, handler = place.worker(), Together()
-    worker.subscriber(name="handle")(handler)
+@pytest.mark.parametrize("before", ["failure", "crash"])
+def test_interrupted_messages_run_side_by_side(place, before):
+    handler = Together(ALL)
 
     async def scenario():
-        failing = place.worker()
-        options = {"max_attempts": 2, "dead_letter": True} if reset == "redrive" else {"backoff": 3600}
-        failing.subscriber(**options)(lambda event: 1 / 0)
         async with place.connect() as queue:
-            for group in GROUPS:
-                await queue.publish(group, 1, key=group)
-            await failing.serve(burst=True)
-            assert await queue.redrive() == len(GROUPS) * (reset == "redrive")
-            for group in GROUPS if reset == "replace" else ():
-                await queue.publish(group, 2, key=group, if_waiting="replace")
-                await queue.release(group)
+            await queue.publish_many((group, 1) for group in GROUPS)
+            await (crash(queue) if before == "crash" else queue.nack_many(await queue.claim_many(limit=9)))
             await crash(queue)
-        await worker.serve(burst=True)
+        await burst(place, handler, **capped(2))
 
     run(scenario())
-    assert handler.seen == [(2, 1)] * len(GROUPS)
+    assert handler.seen == [(3, ALL)] * ALL
+
+
+@pytest.mark.parametrize("options", [{}, {"run": 5}, {"prefetch": 5}], ids=str)
+def test_a_crash_uses_none_of_max_attempts(place, options):
+    attempts, delays = [], []
+
+    def fail(event, ctx: Context):
+        attempts.append(ctx.attempt)
+        raise ConnectionError
+
+    async def scenario():
+        async with place.connect() as queue:
+            await queue.publish("g", 1)
+            await crash(queue)
+            await queue.nack(await queue.claim())
+            await crash(queue)
+        return await burst(place, fail, backoff=lambda attempt: delays.append(attempt) or 0, **capped(3), **options)
+
+    assert run(scenario()).dead == 1
+    assert (attempts, delays) == ([4, 5], [2, 3])
+
+
+def test_a_second_crash_counts_only_for_the_slots(place):
+    handler = Together(ALL)
+
+    async def scenario():
+        async with place.connect() as queue:
+            await queue.publish_many((group, 1) for group in ["in the slot", *GROUPS])
+            await crash(queue)
+            await crash_in_slots(place, 1, concurrency=1, prefetch=20)
+            await crash(queue)
+        await burst(place, handler, prefix="g", **capped(2))
+
+    run(scenario())
+    assert [running for _, running in handler.seen] == [ALL] * ALL
+
+
+def test_an_interrupted_run_comes_again_as_one_batch(place):
+    calls = []
+
+    async def handle(numbers: list[int], contexts: list[Context]):
+        calls.append([(number, ctx.attempt) for number, ctx in zip(numbers, contexts, strict=True)])
+
+    async def scenario():
+        async with place.connect() as queue:
+            await queue.publish_many(("g", n) for n in range(50))
+            for _ in range(2):
+                await queue.claim_run(limit=40)
+                await queue.release("g")
+        await burst(place, handle, batch=50, run=50, **capped(2))
+
+    run(scenario())
+    assert calls == [[(n, 3 if n < 40 else 1) for n in range(50)]]
+
+
+@pytest.mark.parametrize("options", [{}, {"run": 5}, {"max_attempts": 2, "dead_letter": "failed"}], ids=str)
+@pytest.mark.parametrize("is_released", [False, True])
+def test_a_message_that_may_only_have_been_held_still_expires(place, options, is_released):
+    skipped, seen = 0, []
+
+    def clock():
+        return time.time() + skipped
+
+    async def scenario():
+        nonlocal skipped
+        async with place.connect(clock=clock) as queue:
+            names = ["held", "has a step", "retried", "published again"]
+            await queue.publish_many([Message(f"g/{name}", name, expires=600, key=name) for name in names])
+            await queue.publish("g/has time", "has time", expires=6000)
+            leases = await queue.claim_many(limit=5, visibility=100)
+            await queue.save_step(leases[1], "charge", 1)
+            await queue.nack(leases[2])
+            if is_released:
+                await queue.release([one.group_id for one in leases])
+            skipped = 700
+            await queue.claim(group_id="another worker's group")  # Any client runs the timers.
+            await queue.publish(leases[3].group_id, names[3], expires=600, key=names[3], if_waiting="skip")
+            worker = place.worker(clock=clock)
+            worker.subscriber(prefix="g/", **options)(lambda name: seen.append(name))
+            await worker.serve(burst=True)
+            assert [(one.event, one.reason) for one in await queue.dead_letters()] == [("held", "expired")]
+
+    run(scenario())
+    assert sorted(seen) == ["has a step", "has time", "published again", "retried"]
+
+
+def test_a_message_with_a_slow_handler_no_longer_expires(place):
+    worker = place.worker(visibility=4)
+
+    @worker.subscriber()
+    async def handle(event, ctx: Context):
+        await until(lambda: place.sql(f"SELECT 1 FROM {place.table('messages')} WHERE expires IS NULL"), "the start")
+
+    async def scenario():
+        async with place.connect() as queue:
+            await queue.publish("g", 1, expires=600)
+        return await worker.serve(burst=True)
+
+    counts = run(scenario())
+    assert (counts.acked, counts.failed) == (1, 0)
 
 
 def test_a_retry_by_an_older_worker_causes_no_warning(place, caplog):
-    worker, handler = place.worker(), Together()
-    worker.subscriber(name="handle", max_attempts=9, dead_letter=True)(handler)
-    caplog.set_level("INFO", "rqfast.worker")
+    handler = Together(ALL)
 
     async def scenario():
         async with place.connect() as queue:
@@ -69,61 +150,165 @@ def test_a_retry_by_an_older_worker_causes_no_warning(place, caplog):
             await queue.nack_many(await queue.claim_many(limit=10))
         # eb4eb64 does not know this column.
         place.execute(f"UPDATE {place.table('messages')} SET retried=NULL")
-        await worker.serve(burst=True)
+        await burst(place, handler, **capped(9))
 
     run(scenario())
-    assert handler.seen == [(2, 1)] * len(GROUPS)
-    assert [record.levelname for record in caplog.records if "left no outcome" in record.message] == ["INFO"]
-
-
-@pytest.mark.parametrize("before", ["failure", "crash"])
-def test_an_interrupted_last_attempt_is_repeated_alone(place, before):
-    worker, handler = place.worker(), Together()
-    worker.subscriber(name="handle", max_attempts=2, dead_letter=True)(handler)
-
-    async def scenario():
-        async with place.connect() as queue:
-            await queue.publish_many((group, 1) for group in GROUPS)
-            await (crash(queue) if before == "crash" else queue.nack_many(await queue.claim_many(limit=9)))
-            await crash(queue)
-            await queue.publish_many((f"new{n}", 1) for n in range(20))
-        assert (await worker.serve(burst=True)).acked == len(GROUPS) + 20
-
-    run(scenario())
-    assert [one for one in handler.seen if one[0] > 1] == [(3, 1)] * len(GROUPS)
-    assert place.sql(f"SELECT * FROM {place.table('trials')}") == []
-
-
-def test_the_same_for_rows_of_a_table(embedded_place):
-    table = Table("embedded", embedded_place.database)
-    table.queue = embedded_place.queue
-    table.make()
-    table.add(*GROUPS, payload="1")
-    worker, handler, inbox = embedded_place.worker(), Together(), table.box()
-    worker.subscriber(inbox, name="handle", max_attempts=2, dead_letter="dead")(handler)
-
-    async def scenario():
-        async with table.feed(inbox) as other:
-            for _ in range(2):
-                assert not await other.extend(await take(other, len(GROUPS)), 0.001)
-                await asyncio.sleep(0.01)
-        await worker.serve(burst=True)
-
-    run(scenario())
-    assert handler.seen == [(3, 1)] * len(GROUPS)
+    assert handler.seen == [(2, ALL)] * ALL and not caplog.records
 
 
 def test_with_one_attempt_nothing_is_repeated(embedded_place):
-    worker, handler = embedded_place.worker(), Together()
-    worker.subscriber(name="handle", max_attempts=1, dead_letter=True)(handler)
+    handler = Together()
 
     async def scenario():
         async with embedded_place.connect() as queue:
             await queue.publish_many((group, 1) for group in GROUPS)
             await crash(queue)
+        return await burst(embedded_place, handler, **capped(1))
+
+    assert run(scenario()).dead == ALL and handler.seen == []
+
+
+# -- suspects ---------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("options", [{}, capped(3)], ids=str)
+def test_a_slow_suspect_delays_only_other_suspects(place, options, caplog):
+    worker, mails, together = place.worker(), asyncio.Queue(), Together()
+
+    @worker.subscriber(concurrency=2, **options)
+    async def handle(event, ctx: Context):
+        if event == "mail":
+            return await mails.put(event)
+        await together(event, ctx)
+        await worker.publish("mails", "mail")
+        await mails.get()
+
+    async def scenario():
+        await make_suspects(place)
         return await worker.serve(burst=True)
 
-    assert run(scenario()).dead == len(GROUPS) and handler.seen == []
+    assert run(scenario()).acked == 2 * ALL and together.seen == [(3, 1)] * ALL
+    assert "was interrupted 2 times" in caplog.text
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"run": 5}, {"prefetch": 20, "concurrency": 1}, {"batch": 2}, {"batch": 9, "run": 9}], ids=str
+)
+def test_a_last_chance_runs_alone(place, options):
+    worker, together = place.worker(), Together()
+    groups = [f"{kind}/{n}" for kind in "ab" for n in range(3)]
+
+    async def handle_batch(events: list, contexts: list[Context]):
+        await asyncio.gather(*map(together, events, contexts))
+
+    for kind in "ab":
+        declare = worker.subscriber(prefix=kind, name=kind, **capped(2), **options)
+        declare(handle_batch if "batch" in options else together)
+
+    async def scenario():
+        await make_suspects(place, groups)
+        async with place.connect() as queue:
+            await queue.publish_many((f"{kind}/{n}", 1) for kind in "ab" for n in range(10))
+        return await worker.serve(burst=True)
+
+    assert run(scenario()).acked == 26
+    assert [one for one in together.seen if one[0] > 1] == [(3, 1)] * 6
+
+
+@pytest.mark.parametrize("outcome", ["sleep", Retry(600), Retry(600, count=False), RetryAfter(0, count=False)], ids=str)
+def test_any_outcome_clears_a_suspect(place, outcome):
+    handler = Together(ALL)
+
+    async def scenario():
+        async with place.connect() as queue:
+
+            async def wait(event, ctx: Context):
+                await queue.pause(ctx.group)
+                return await ctx.sleep(600) if outcome == "sleep" else outcome
+
+            await make_suspects(place)
+            await burst(place, wait, **capped(2))
+            await queue.release(GROUPS)
+            await queue.resume(GROUPS)
+            await crash(queue)
+        await burst(place, handler, **capped(2))
+
+    run(scenario())
+    assert [running for _, running in handler.seen] == [ALL] * ALL
+
+
+def test_a_stop_clears_no_suspect(place):
+    handler, stopping = Together(), place.worker(grace=0)
+
+    @stopping.subscriber()
+    async def hang(event):
+        stopping.stop()
+        await asyncio.Event().wait()
+
+    async def scenario():
+        await make_suspects(place)
+        assert (await stopping.serve()).given_back == 1 and place.held() == []
+        await burst(place, handler)
+
+    run(scenario())
+    assert handler.seen == [(3, 1)] * ALL
+
+
+@pytest.mark.parametrize("reset", ["redrive", "replace"])
+def test_crashes_are_reset_with_the_attempts(place, reset):
+    handler = Together()
+
+    async def scenario():
+        async with place.connect() as queue:
+            await queue.publish_many([Message(group, 1, key=group) for group in GROUPS])
+            await crash(queue)
+            await crash_in_slots(place, ALL)
+            await burst(place, lambda event: 1 / 0, **(capped(2) if reset == "redrive" else {"backoff": 3600}))
+            assert await queue.redrive() == ALL * (reset == "redrive")
+            for group in GROUPS if reset == "replace" else ():
+                await queue.publish(group, 2, key=group, if_waiting="replace")
+                await queue.release(group)
+            await crash(queue)
+        await crash_in_slots(place, ALL)
+        return await burst(place, handler, **capped(2))
+
+    assert run(scenario()).acked == ALL and handler.seen == [(3, 1)] * ALL
+
+
+@pytest.mark.slow
+def test_a_suspect_that_waits_uses_neither_an_attempt_nor_a_rate(place):
+    attempts = []
+
+    async def handle(event, ctx: Context):
+        attempts.append(ctx.attempt)
+        await asyncio.sleep(0.3)
+
+    async def scenario():
+        await make_suspects(place)
+        async with place.connect() as queue:
+            await queue.limit("g", rate=(ALL, 3600))
+        await burst(place, handle)
+
+    run(scenario())
+    assert attempts == [3] * ALL
+
+
+def test_a_message_without_crashes_left_reaches_no_handler(place):
+    seen = []
+
+    async def handle(events: list):
+        seen.extend(events)
+
+    async def scenario():
+        await make_suspects(place, ["a", "b"])
+        for group in "ab":
+            await crash_in_slots(place, 1, group=group)
+        async with place.connect() as queue:
+            await crash(queue)
+            await queue.publish("c", "healthy")
+        return await burst(place, handle, batch=4, **capped(2))
+
+    assert run(scenario()).dead == 2 and seen == ["healthy"]
 
 
 @pytest.mark.slow
@@ -157,87 +342,52 @@ def test_hundreds_of_held_messages_survive_three_that_crash(place, tmp_path):
         assert numbers == sorted(numbers) and set(numbers) == set(range(group, 3000, 600)) - poisons
 
 
-def test_a_message_that_has_crashed_alone_is_not_tried_after_another_crash(place, tmp_path):
-    options = {"max_attempts": 2, "dead_letter": True}
-    worker, handler = place.worker(), Together()
-    worker.subscriber(name="handle", **options)(handler)
+# -- rows of a table --------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def table(place):
+    table = Table(place.engine, place.database)
+    table.queue = place.queue
+    table.make()
+    table.add(*GROUPS, payload="1")
+    yield table
+    assert place.sql(f"SELECT * FROM {place.table('crashed')}") == []
+    place.execute(f"DROP TABLE {table.name}")
+
+
+@pytest.mark.parametrize("crashes", [0, 1, 2])
+@pytest.mark.parametrize("roles", [{}, {"token": None}, {"attempt": None}], ids=str)
+def test_rows_are_kept_apart_after_two_crashes(place, table, roles, crashes):
+    inbox, running = table.box(**roles), 1 if crashes == 2 else ALL
+    handler = Together(running)
 
     async def scenario():
-        async with place.connect() as queue:
-            await queue.publish("g", "poison")
-            await crash(queue)
-            assert await asyncio.to_thread(Child(place, tmp_path, "exits", subscription=options).ended) == 9
-            await queue.release("g")
-            await crash(queue)
-        return await worker.serve(burst=True)
-
-    assert run(scenario()).dead == 1 and handler.seen == []
-    assert place.sql(f"SELECT * FROM {place.table('trials')}") == []
-
-
-def test_a_batch_leaves_no_trials_of_messages_that_have_crashed(embedded_place, tmp_path):
-    options, place = {"max_attempts": 2, "dead_letter": True}, embedded_place
-    worker, seen = place.worker(), []
-
-    @worker.subscriber(batch=4, **options)
-    async def handle(events: list):
-        seen.extend(events)
-
-    async def scenario():
-        async with place.connect() as queue:
-            await queue.publish_many((group, "poison") for group in "ab")
-            await crash(queue)
-            for _ in "ab":
-                assert await asyncio.to_thread(Child(place, tmp_path, "exits", subscription=options).ended) == 9
-            await queue.release(["a", "b"])
-            await queue.publish("c", "healthy")
-        return await worker.serve(burst=True)
-
-    assert run(scenario()).dead == 2 and seen == ["healthy"]
-    assert place.sql(f"SELECT * FROM {place.table('trials')}") == []
-
-
-def test_slow_suspects_hold_other_subscriptions_only_at_first(embedded_place, monkeypatch):
-    monkeypatch.setattr(suspects, "MIN_HOLD", 0.05)
-    monkeypatch.setattr(suspects, "MAX_HOLD", 0.1)
-    worker, mails, orders = embedded_place.worker(), asyncio.Queue(), []
-
-    @worker.subscriber(prefix="order/", max_attempts=2, dead_letter=True)
-    async def ship(number):
-        await worker.publish("mail/1", number)
-        orders.append(await mails.get())
-
-    worker.subscriber(prefix="mail/", name="mail")(mails.put)
-
-    async def scenario():
-        async with embedded_place.connect() as queue:
-            await queue.publish_many((f"order/{n}", n) for n in range(8))
-            await crash(queue)
+        async with table.feed(inbox) as other:
+            for row in await take(other, ALL):
+                await other.nack(row, 0.001)
+        for _ in range(crashes):
+            await crash_in_slots(place, ALL, table, inbox)
+        worker = place.worker()
+        worker.subscriber(inbox, name="handle")(handler)
         async with serving(worker):
-            await until(lambda: worker.counts.acked == 16, "all orders and mails")
+            await until(lambda: worker.counts.acked == ALL, "all rows")
 
     run(scenario())
-    assert sorted(orders) == list(range(8))
+    assert handler.seen == [(1 if "attempt" in roles else 2 + crashes, running)] * ALL
 
 
-@pytest.mark.slow
-def test_a_suspect_that_is_put_off_uses_neither_an_attempt_nor_a_rate(place, monkeypatch):
-    monkeypatch.setattr(suspects, "MIN_HOLD", 0.05)
-    monkeypatch.setattr(suspects, "MAX_HOLD", 0.1)
-    worker, attempts = place.worker(), []
+def test_rows_have_their_own_counts_of_crashes_and_failures(place, table):
+    calls = Counter()
 
-    @worker.subscriber()
-    async def handle(event, ctx: Context):
-        attempts.append(ctx.attempt)
-        await asyncio.sleep(0.3)
+    def fail(event, ctx: Context):
+        calls[ctx.group] += 1
+        raise ConnectionError
 
     async def scenario():
-        async with place.connect() as queue:
-            await queue.publish_many((group, 1) for group in GROUPS)
-            await crash(queue)
-            await queue.limit("g", rate=(len(GROUPS), 3600))
-        async with serving(worker):
-            await until(lambda: worker.counts.acked == len(GROUPS), "all messages")
+        for _ in range(2):
+            await crash_in_slots(place, ALL, table, table.box())
+        await crash_in_slots(place, 1, table, table.box().group("g0"))
+        return await burst(place, fail, table.box(), max_attempts=2, dead_letter="dead")
 
-    run(scenario())
-    assert attempts == [2] * len(GROUPS)
+    assert run(scenario()).dead == ALL and calls == {"g1": 2, "g2": 2, "g3": 2}

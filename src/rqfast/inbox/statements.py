@@ -146,6 +146,7 @@ class InboxStatements:
         self.downward: Search = self._search(down=True)
         self.among_due: list[Search] = [self._search(down=down, few=True) for down in (False, True) if indexes.due]
         self.few_are_due: str = f"SELECT count(*)<{FEW_ROWS} FROM (SELECT 0 {self._due_rows('?1')} LIMIT {FEW_ROWS})"
+        self.left: str = self._left()
         self.cut_pick: str = self._cut_pick()
         self.note_interrupted: str = self._note_interrupted()
         self.take: str = self._claim_statement()
@@ -273,6 +274,15 @@ class InboxStatements:
             f"WITH w(g) AS (SELECT DISTINCT {group} {self._due_rows()} AND {self._group_condition()}1 ORDER BY "
             f"ifnull(2*({group}{up_to}?3->>0),{group} IS NULL),1{direction} LIMIT {MAX_GROUPS_PER_SCAN}) "
         ), ""
+
+    def _left(self) -> str:
+        """Return a query that counts the unfinished rows by their state. ?2 is the time, and ?3 the cursor."""
+        is_delayed = f"{self._column('k', 'retry_at')}>?2" if self.inbox.has("retry_at") else "0"
+        return (
+            f"SELECT iif({self._column('k', 'locked_until')}>?2,'locked',iif({is_delayed},'delayed','behind')),count(*)"
+            f" FROM {self._table} k WHERE {self._group_condition()}?1 IS NULL AND ?3 IS NOT NULL"
+            f"{self._unprocessed('k')} GROUP BY 1"
+        )
 
     def _cut_pick(self) -> str:
         """Return the statement that shortens the picked ids, so that at most MAX_LARGE rows exceed ?2 bytes."""

@@ -94,7 +94,7 @@ def _free_at(lease: ObservedLease) -> int:
         return NEVER
     for one in lease.settlements:
         if one.result == DONE and one.kind != "extend":
-            # A worker unclaims a suspect with a delay while a slow one runs.
+            # A worker unclaims with a delay the run of a job that it cannot handle.
             delay = one.call.seconds if one.kind in ("nack", "defer", "unclaim") else 0
             return _after(one.call.ended or NEVER, delay)
     return lease.latest_end + CLOCK_LAG

@@ -313,6 +313,36 @@ CREATE INDEX {g_wait} ON {groups}(waits_for,priority DESC,turn) WHERE waits_for 
 -- The last attempt that ended with a counted retry. NULL is the same as 0. Each later attempt was interrupted.
 ALTER TABLE {messages} ADD COLUMN retried INT
 
+-- name: messages_forgiven
+-- since: 4.6
+-- How many attempts before `retried` were interrupted. NULL is the same as 0.
+ALTER TABLE {messages} ADD COLUMN forgiven INT
+
+-- name: messages_started
+-- since: 4.6
+-- The attempt that has gone to a handler without an outcome so far, or 0 if it was unclaimed (operate/suspects.sql).
+ALTER TABLE {messages} ADD COLUMN started INT
+
+-- name: messages_crashes
+-- since: 4.6
+-- How many crashes had counted for the message before that start.
+ALTER TABLE {messages} ADD COLUMN crashes INT
+
+-- name: crashed
+-- since: 4.6
+-- The same for rows of user tables (worker/inbox_crashes.py).
+CREATE TABLE {crashed}(
+    name TEXT PRIMARY KEY,
+    failures INT NOT NULL,
+    crashes INT NOT NULL,
+    state INT NOT NULL,
+    at REAL NOT NULL
+) WITHOUT ROWID
+
+-- name: c_at
+-- since: 4.6
+CREATE INDEX {c_at} ON {crashed}(at)
+
 -- name: groups_asked
 -- since: 4.1
 -- Until when a claim asks for this waiting group (queue/asks.sql).
@@ -375,7 +405,7 @@ CREATE INDEX {i_used} ON {imports}(used_at)
 
 -- name: trials
 -- since: 4.3
--- Last attempts that run alone in their process, so that a crash is their own (operate/suspects.sql).
+-- Last attempts that run alone in their process, so that a crash is their own. Only workers of 0.2.0 write it.
 CREATE TABLE {trials}(attempt TEXT PRIMARY KEY, at REAL NOT NULL) WITHOUT ROWID
 
 -- name: t_at
@@ -565,7 +595,7 @@ CREATE VIEW IF NOT EXISTS {offered}({fields()},due,lifetime,if_waiting,dedup_id)
 
 -- name: offered_do
 -- since: 4.1
--- changed: 4.3
+-- changed: 4.6
 -- Publishes one message, see queue/if_waiting.sql.
 CREATE TRIGGER IF NOT EXISTS {offered_do} INSTEAD OF INSERT ON {offered} BEGIN
     {find_waiting};

@@ -410,6 +410,12 @@ WHERE {in_page(p.name)} ORDER BY p.name LIMIT :rows
 SELECT p.attempt, p.* FROM {trials} p
 WHERE {in_page(p.attempt)} ORDER BY p.attempt LIMIT :rows
 
+-- name: page_crashed
+-- parameters: start, skip, rows
+-- key: text
+SELECT p.name, p.* FROM {crashed} p
+WHERE {in_page(p.name)} ORDER BY p.name LIMIT :rows
+
 -- name: page_followers
 -- parameters: start, skip, rows
 -- key: text

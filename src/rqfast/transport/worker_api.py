@@ -15,6 +15,7 @@ from .._core import (
     DEAD,
     NACK,
     PARK,
+    UNCLAIM,
     AdminOperation,
     Claim,
     ClaimFuture,
@@ -45,7 +46,7 @@ class WorkerApi:
         now: returns the queue's time, in seconds since 1970.
         call_soon: runs a function on the transport's event loop, from any thread.
         read: reads rows that may be slightly out of date, given names and statements.
-        query: runs a query that has no result of its own.
+        query: runs a query.
         end_wait: lets a claim return nothing instead of waiting.
         unclaim_soon: unclaims leases in the background.
         has_failed_since: returns whether a call has met an outage since a monotonic time.
@@ -70,7 +71,7 @@ class WorkerApi:
         self.now: Callable[[], float] = backend.now
         self.call_soon: Callable[[Callable[[], object]], None] = dispatcher.call_soon
         self.read: ReadFunction = dispatcher.read_weak
-        self.query: Callable[[Query[None]], Awaitable[None]] = dispatcher.query
+        self.query: Callable[[Query[Any]], Awaitable[Any]] = dispatcher.query
         self.end_wait: Callable[[Claim], None] = dispatcher.waiting_claims.end_wait
         self.unclaim_soon: Callable[[list[Lease[Any]]], None] = dispatcher.unclaim_soon
         self.has_failed_since: Callable[[float], bool] = dispatcher.has_failed_since
@@ -166,6 +167,10 @@ class WorkerApi:
     def unclaim_unused(self, lease: Lease[Any], delay: float = 0.0) -> Future[None]:
         """Unclaim a message that no handler has seen, so that it does not count for the rate of a limit either."""
         return self._dispatcher.submit(unclaim(lease, delay))
+
+    def unclaim_suspect(self, lease: Lease[Any]) -> Future[None]:
+        """Unclaim a message that a handler has seen. Unlike a nack, this is no outcome, so it stays a suspect."""
+        return self._dispatcher.submit(Settlement(lease, UNCLAIM, 0))
 
     def schedule(self, name: str, rule: Rule, group_id: str, event: Any) -> Future[None]:
         """Store a schedule that a worker declares."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
+from contextvars import copy_context
 from functools import partial
 from typing import Any
 
@@ -85,7 +86,9 @@ class Attempt(HandlerCall):
             if is_async:
                 self._result = self.call(payload)
             elif not self._was_called:
-                self._result = await self._deliveries[0].threads.run(partial(self.call, payload))
+                self._result, raised = await self._deliveries[0].threads.run(partial(self.call_in_thread, payload))
+                if raised is not None:
+                    self.keep_error(raised)
         except GeneratorExit:
             raise
         except BaseException as error:
@@ -116,11 +119,20 @@ class Attempt(HandlerCall):
         return subscription.handler(payload, [Context(delivery, self) for delivery in self._deliveries])
 
     def call_in_thread(self, payload: Any) -> tuple[Any, BaseException | None]:
-        """Call a plain handler in this thread. Return its result and its exception, for `end_directly`."""
+        """Call a plain handler in this thread. Return its result and its exception."""
         try:
-            return self.call(payload), None
-        except BaseException as error:
-            return None, for_future(error)
+            result, error = self.call(payload), None
+        except BaseException as raised:
+            result, error = None, for_future(raised)
+        if result is not None or error is not None or self._steps is not None:
+            self.keep_variables()
+        return result, error
+
+    def keep_variables(self) -> None:
+        """Keep the context variables of the handler, which has just ended here. Its failure is reported with them."""
+        variables = copy_context()
+        for delivery in self._deliveries:
+            delivery.variables = variables
 
     def end_directly(self, result: Any, error: BaseException | None) -> bool:
         """Return True if the message only needs an ack. Otherwise, its slot must await `run`."""
@@ -140,6 +152,8 @@ class Attempt(HandlerCall):
             self._result = await coroutine
         except BaseException as error:
             self.keep_error(error)
+        if self._result is not None or self._error is not None or self._timed_out or self._steps is not None:
+            self.keep_variables()
 
     def keep_error(self, error: BaseException) -> None:
         # A TaskGroup wraps an outcome that one of its tasks raises.
@@ -184,7 +198,8 @@ class Attempt(HandlerCall):
             self._excused = outage
             return
         if (self.task is None or self._timed_out) and not first.is_overdue:
-            first.progress.is_overdue = True
+            for one in self._deliveries:
+                one.progress.is_overdue = True
             log.error(
                 "%s and cannot be stopped; its group waits until it ends", first.overdue_text, extra=first.log_fields
             )

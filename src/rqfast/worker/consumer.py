@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -16,6 +15,7 @@ from .._core import MAX_LARGE
 from ..dispatch.holding import KnownLimits
 from ..errors import OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
 from ..hooks import HookSet
+from .crashes import CrashCounter
 from .deep_groups import DeepGroups
 from .delivery import Claimed, Delivery
 from .held import HeldMessages
@@ -23,13 +23,14 @@ from .hook_events import EventEmitter
 from .job_routes import JobRoutes, has_scheduled
 from .outages import OUTAGES, OutageBackoff, OutageLog
 from .outcomes import Counts
-from .room import make_room
+from .room import Room, make_room
 from .settlement import Settler
 from .slots import Slots
 from .sources import MessageSource
 from .subscription import Subscription
 from .suspects import Quarantine
 from .threads import DaemonThreadPool
+from .work import Work
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -62,9 +63,7 @@ class Consumer:
 
     Attributes:
         active: all messages between their claim and their settlement.
-        is_claiming: whether a claim is under way, or its messages are not admitted yet.
         claims: how many messages it has got so far, including those that went back.
-        parked_until: the monotonic time until which suspects wait in the queue for this consumer.
     """
 
     def __init__(
@@ -76,18 +75,19 @@ class Consumer:
         self.visibility = visibility
         self.loop: asyncio.AbstractEventLoop = asyncio.get_running_loop()
         self.routes: JobRoutes | None = None
-        self.events: EventEmitter = EventEmitter(self.name, source.name, shared.hooks, source.now)
-        self.settler: Settler = Settler(subscription, source, visibility, self.events, self.notify, shared.on_fatal)
+        events = EventEmitter(self.name, source.name, shared.hooks, source.now)
+        self.settler: Settler = Settler(subscription, source, visibility, events, self.notify, shared.on_fatal)
         self.active: set[Delivery] = self.settler.active
         self.counts: Counts = self.settler.counts
         self._shared = shared
         self._quarantine = shared.quarantine
         self._room = make_room(subscription, concurrency, visibility, shared.limits)
         self.held: HeldMessages = HeldMessages(source, self.settler, self._room, shared.limits, visibility)
-        self.slots: Slots = Slots(self, shared, self._room.slots)
-        self.is_claiming: bool = False
+        holds_ahead = type(self._room) is not Room or subscription.run is not None
+        crashes = CrashCounter(subscription, source, self.settler, holds_ahead)
+        self.work: Work = Work(subscription, source, visibility, events, self.settler, self.held, crashes, self.notify)
+        self.slots: Slots = Slots(self.work, self._room.slots, shared.on_fatal)
         self.claims: int = 0
-        self.parked_until: float = -math.inf
         self._task: asyncio.Task[None] | None = None
         self._interrupted: asyncio.Task[None] | None = None
         self._changed = asyncio.Event()
@@ -98,8 +98,8 @@ class Consumer:
         self._outage = OutageLog(self.name)
         self._backoff = OutageBackoff()
         self._refused_since: float | None = None
-        self._is_paused = self._is_stopping = self._is_renewal_late = self._has_failed = False
-        shared.quarantine.consumers.append(self)
+        self._is_stopping = self._has_failed = False
+        shared.quarantine.members.append(self.slots)
 
     # -- the stages ---------------------------------------------------------------------------------------
 
@@ -112,7 +112,7 @@ class Consumer:
                 own = await self._route(claimed)
                 admitted = await self._admit(own)
             finally:
-                self.is_claiming = False
+                self.work.is_claiming = False
             await self._call(admitted)
             settled = await self._settle()
 
@@ -122,12 +122,12 @@ class Consumer:
         count = 0 if deliveries else self._wanted(settled)
         # This only waits for messages if nothing depends on an answer.
         look = self._look
-        is_urgent = look or self._changed.is_set() or self._quarantine.holder is self or self._outage.is_down
+        is_urgent = look or self._changed.is_set() or self._outage.is_down or self._quarantine.waits_for(settled)
         waits = self._room.may_wait and not is_urgent
         is_ahead = not self._room.may_wait and count > MAX_LARGE
         error: RqfastError | None = None
         if count:
-            self.is_claiming = True
+            self.work.is_claiming = True
             try:
                 deliveries = self._deliveries(await self.source.claim(count, waits=waits, is_ahead=is_ahead))
             except (Unavailable, OutcomeUnknown, SchemaError, StatementError) as failure:
@@ -136,9 +136,7 @@ class Consumer:
                 self._outage.log_recovery()
                 self._room.on_claimed(count, deliveries, settled)
                 self._deep_groups.on_claimed(deliveries, settled, self.settler.seconds)
-                if not deliveries:
-                    self._quarantine.release(self)
-        if look is not None and not look.done() and error is None and (count or self._is_paused):
+        if look is not None and not look.done() and error is None and (count or self.work.is_paused):
             self._look = None
             look.set_result(None)
         if count or deliveries:
@@ -151,16 +149,19 @@ class Consumer:
         """Return the messages that are for this subscription. The runs of periodic jobs go to their jobs."""
         if self.routes is None or not has_scheduled(claimed):
             return claimed
-        own = await self.routes.keep_own(self, claimed)
-        if not own:
-            self._quarantine.release(self)
-        return own
+        return await self.routes.keep_own(self, claimed)
 
     async def _admit(self, own: list[Delivery]) -> list[Delivery]:
-        """Return the messages that may go to the handler now. The others go back to the queue."""
-        if not own:
-            return own
-        admitted = await self._quarantine.admit(self, self._room.admit(own)) if self.is_serving else []
+        """Return the messages that may go to the slots now. Suspects wait for their turn, and the others go back."""
+        try:
+            await self.work.crashes.read(own)
+        except OUTAGES as error:
+            self._outage.log_failure(error)
+            self.settler.unclaim(own)
+            await self._check(error, [])
+            return []
+        own = self._quarantine.admit(self.slots, own) if self.is_serving else own
+        admitted = self._room.admit(own) if self.work.may_start() else []
         if len(admitted) < len(own):
             kept = set(admitted)
             self.settler.unclaim(one for one in own if one not in kept)
@@ -183,6 +184,7 @@ class Consumer:
     async def _settle(self) -> list[Delivery]:
         """Wait until there is something to do. Then start to save all outcomes, and return their messages."""
         self._progress.set()
+        self._quarantine.notify()
         if not (self._is_stopping and self.is_idle):
             await self._changed.wait()
         self._changed.clear()
@@ -200,12 +202,12 @@ class Consumer:
     def _wanted(self, settled: list[Delivery]) -> int:
         """Return how many messages or runs to claim now."""
         count = 0
-        if self.is_serving and not self._is_renewal_late:
+        if self.work.may_start() and not self.work.is_renewal_late:
             waiting = (self.held.messages if self.subscription.batch else len(self.held)) + self.settler.unfinished
             count = self._room.wanted(self.slots.count, waiting, settled, self.slots.take_busy_seconds())
             if self._room.needs_limits:
                 self.held.read_limits()
-        return self._quarantine.allowed(self, count)
+        return count
 
     def _deliveries(self, messages: list[Claimed]) -> list[Delivery]:
         """Return a delivery for each message, or for the first one of each run."""
@@ -225,13 +227,6 @@ class Consumer:
         self.active.update(deliveries)
         self.claims += len(deliveries)
         return deliveries
-
-    def track_behind(self, before: Delivery, message: Claimed) -> Delivery:
-        """Return the delivery of the next message of a run, for the same slot. Any thread may call this."""
-        delivery = Delivery(message, self.subscription, self.source, before.task, before.threads)
-        delivery.position = before.position + 1
-        self.active.add(delivery)
-        return delivery
 
     def cut_run(self, head: Delivery, length: int) -> None:
         """Keep this many messages behind the first one of a run. Unclaiming the next one also returns all after it."""
@@ -260,7 +255,7 @@ class Consumer:
         if error is None:
             self._backoff.reset()
         elif not claimed:
-            self.is_claiming = False
+            self.work.is_claiming = False
             await self._backoff.wait()
             self._changed.set()
 
@@ -276,11 +271,6 @@ class Consumer:
         self._look = self.loop.create_future()
         self.notify()
         return self._look
-
-    def on_renewal(self, is_late: bool) -> None:
-        """Claim nothing while leases cannot be extended. After an outage, a claim would take the worker's own."""
-        self._is_renewal_late = is_late
-        self.notify()
 
     # -- starting, pausing and stopping -------------------------------------------------------------------
 
@@ -318,32 +308,34 @@ class Consumer:
     @property
     def paused(self) -> bool:
         """Whether it claims nothing until `resume`."""
-        return self._is_paused
+        return self.work.is_paused
 
     @property
     def is_serving(self) -> bool:
-        return not self._is_paused and not self._is_stopping
+        return not self.work.is_paused and not self._is_stopping
 
     def pause(self) -> None:
         """Stop claiming, and unclaim held messages. Handlers that run are not affected."""
-        self._is_paused = True
+        self.work.is_paused = True
         self._interrupt()
 
     def resume(self) -> None:
-        self._is_paused = False
+        self.work.is_paused = False
         self.notify()
 
     def stop_claiming(self) -> None:
         """Stop claiming for good. The loop ends when all messages are settled."""
         if not self._is_stopping:
-            self._is_stopping = self.held.is_closed = True
+            self._is_stopping = True
+            self.work.close()
             self.slots.stopping.set()
             self._interrupt()
 
     def _interrupt(self) -> None:
         self.held.return_all()
+        self._quarantine.return_all(self.slots)
         self.notify()
-        if self.is_claiming and self._task is not None:
+        if self.work.is_claiming and self._task is not None:
             # The database may not answer. The transport unclaims what a cancelled claim gets.
             self._interrupted = self._task
             self._task.cancel()
@@ -362,7 +354,7 @@ class Consumer:
         self.notify()
         with suppress(TimeoutError):
             async with asyncio.timeout(UNCLAIM_TIMEOUT):
-                while self._task is not None and not self._task.done() and (self.is_claiming or not self.is_idle):
+                while self._task is not None and not self._task.done() and (self.work.is_claiming or not self.is_idle):
                     await asyncio.wait((self._task,))
                 await self.source.drain()
         task, self._task = self._task, None

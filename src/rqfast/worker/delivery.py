@@ -6,12 +6,12 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from contextvars import Context
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextvars import Context, copy_context
 from dataclasses import dataclass
 from enum import Enum, auto
 from threading import Lock
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar
 
 from .._core import Lease
 from ..errors import LeaseLost
@@ -35,12 +35,33 @@ Claimed: TypeAlias = "Lease[Any] | Row"
 # Two threads of a handler may need its `Progress` at once.
 _progress_lock = Lock()
 
+# From this many crashes on, a message can be a suspect.
+SUSPECT_CRASHES = 2
+
+
+class Past(NamedTuple):
+    """What has become of the earlier attempts of a message. See `crashes.py`.
+
+    Attributes:
+        failures: how many ended with a counted retry.
+        crashes: how many were interrupted while a handler may have had the message.
+        is_suspect: whether it has had a second crash, and no outcome since its last one.
+        expires: when it expires, if no handler is known to have seen it.
+    """
+
+    failures: int
+    crashes: int = 0
+    is_suspect: bool = False
+    expires: float | None = None
+
 
 class State(Enum):
     """How far the worker is with a message."""
 
     CLAIMED = auto()
     """The handler has not been called yet."""
+    STARTING = auto()
+    """It counts as seen, and waits in its slot: until its start is saved, or for the next call of its batch."""
     RUNNING = auto()
     """The handler is running."""
     SETTLING = auto()
@@ -59,16 +80,15 @@ class Delivery:
         lease_lost: whether another worker may have the message now.
         duration: how long the handler ran, in seconds.
         error: the exception of the handler or of the decoder.
-        has_returned: whether the handler has ended without an exception.
         rest: the messages behind it in its run that have no delivery of their own. An ack covers them too.
         position: its place in its run.
         held_since: when it began to wait for a slot, on the queue's clock.
         goes_first: whether it starts before the other held messages.
-        needs_slot: whether `DirectCalls` must leave it to a slot.
-        is_suspect: whether it may have crashed a process. See `suspects.py`.
-        trial: the name of its stored trial, or "".
+        past: its earlier attempts. None if it has none, or if this worker knows that all were failures.
+        pasts: the same for all messages of its claim, by seq.
         outcome: what is saved for it. None until that is decided.
         context: the context variables that hooks have left after the call. Their later methods see them.
+        variables: the context variables that the handler has left, if its call may have failed.
         may_be_settled: whether a try to save the outcome had no result.
         was_refused: whether the database has refused an earlier outcome.
     """
@@ -82,16 +102,15 @@ class Delivery:
     lease_lost: bool = False
     duration: float = 0.0
     error: BaseException | None = None
-    has_returned: bool = False
     rest: Sequence[Claimed] = ()
     position: int = 0
     held_since: float = 0.0
     goes_first: bool = False
-    needs_slot: bool = False
-    is_suspect: bool = False
-    trial: str = ""
+    past: Past | None = None
+    pasts: Mapping[Any, Past] | None = None
     outcome: Outcome | None = None
     context: Context | None = None
+    variables: Context | None = None
     may_be_settled: bool = False
     was_refused: bool = False
     _started: float = -math.inf
@@ -130,9 +149,28 @@ class Delivery:
         return self._started > -math.inf
 
     @property
-    def runs_alone(self) -> bool:
-        """Whether it is a suspect, or has crashed in its trial."""
-        return self.is_suspect or bool(self.trial)
+    def counted_attempt(self) -> int:
+        """Which attempt this is for `max_attempts`. Interrupted ones do not count."""
+        return self.message.attempts if self.past is None else self.past.failures + 1
+
+    @property
+    def crashes(self) -> int:
+        return 0 if self.past is None else self.past.crashes
+
+    @property
+    def is_suspect(self) -> bool:
+        return self.past is not None and self.past.is_suspect
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether it has had all the failures or all the crashes that `max_attempts` allows."""
+        return max(self.counted_attempt, self.crashes) > (self.subscription.max_attempts or math.inf)
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether its time has ended after a crash. The lease of a first attempt knows that by itself."""
+        expires = None if self.past is None else self.past.expires
+        return expires is not None and not self.has_started and expires < self.source.now()
 
     def start(self) -> None:
         self.state = State.RUNNING
@@ -143,9 +181,20 @@ class Delivery:
         if self.state is State.RUNNING:
             self.state = State.SETTLING
 
+    def restart(self) -> None:
+        """Prepare for another call in the same attempt."""
+        if self.state is State.SETTLING:
+            self.state = State.STARTING
+        if self._progress is not None:
+            self._progress.steps = {}
+
+    def handler_variables(self) -> Context:
+        """Return the context in which to report a failure."""
+        return copy_context() if self.variables is None else self.variables.copy()
+
     def share_call(self, other: Delivery) -> None:
         """Note that this message was in the same calls of the handler as another one."""
-        self.state, self.lease_lost, self.has_returned = other.state, other.lease_lost, other.has_returned
+        self.state, self.lease_lost, self.variables = other.state, other.lease_lost, other.variables
         self._started, self.duration = other._started, other.duration
 
     @property
@@ -203,7 +252,7 @@ class Delivery:
 
     def __str__(self) -> str:
         limit = self.subscription.max_attempts
-        of = "" if limit is None else f" of {limit}"
+        of = "" if limit is None else f" of {limit + self.message.attempts - self.counted_attempt}"
         return f"message {self.message.seq} of {self.message.group_id!r} (attempt {self.message.attempts}{of})"
 
     def __repr__(self) -> str:

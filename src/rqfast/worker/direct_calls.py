@@ -28,7 +28,7 @@ CALLS_IN_A_ROW = 12
 
 def direct_calls(subscription: Subscription, source: MessageSource, hooks: HookSet) -> type[DirectCalls] | None:
     """Return the class for the calls of a subscription, or None if each of them needs its slot."""
-    if subscription.batch or subscription.timeout or hooks.claimed or hooks.handling or hooks.handled:
+    if subscription.timeout or hooks.claimed or hooks.handling or hooks.handled:
         return None
     if subscription.signature.is_async:
         # An eager task would start the next one before it has ended.
@@ -38,14 +38,14 @@ def direct_calls(subscription: Subscription, source: MessageSource, hooks: HookS
 
 
 class Supply(Protocol):
-    """Where the next message comes from: `HeldMessages`, or `RunCalls`."""
+    """Where the next message comes from: `HeldMessages`, or a `Run`."""
 
     def take_direct(self) -> Delivery | None:
         """Return the next message if it can start without its slot. Any thread may call this."""
 
 
 class Acks(Protocol):
-    """Where plain acks go: `Settler`, or `RunCalls`."""
+    """Where plain acks go: `Settler`, or a `Run`."""
 
     def add_directly(self, delivery: Delivery, notifies: bool) -> None:
         """Save an ack. Any thread may call this."""
@@ -172,6 +172,8 @@ class TaskCalls(DirectCalls):
                 except BaseException as raised:
                     result, error = None, raised
                 following = self._end(delivery, attempt, result, error)
+                if self.attempt is not None:
+                    attempt.keep_variables()
         finally:
             if following is not None:
                 self._start(following)

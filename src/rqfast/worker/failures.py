@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections import OrderedDict
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 from ..errors import ZstdMissing
@@ -23,8 +25,8 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 # For how many messages a subscription remembers their failures.
 MAX_REMEMBERED = 100_000
 
-# From this attempt on, and in its last one, a message whose batch has failed is handled alone.
-ALONE_FROM_ATTEMPT = 3
+# orjson and zstd report a lack of memory as invalid input, with these words.
+NO_MEMORY = re.compile(r"Not enough memory to allocate|memory allocation failed|the compressed .*not enough memory")
 
 
 class Retried(NamedTuple):
@@ -32,7 +34,7 @@ class Retried(NamedTuple):
 
     attempt: int = 0
     failures: int = 0
-    has_returned: bool = False
+    has_crashed: bool = False
 
 
 def is_failure(error: BaseException) -> bool:
@@ -59,36 +61,30 @@ class FailurePolicy:
         self._subscription = subscription
         self._name = subscription.name
         self._visibility = visibility
-        self._counts = counts
+        self.counts = counts
         self._retried: OrderedDict[Any, Retried] = OrderedDict()
 
     def _failures_in_a_row(self, delivery: Delivery) -> int:
         """Count as if this attempt fails. So do attempts in other processes, whose outcome is unknown."""
         attempt, failures, _ = self._retried.get(delivery.message.seq, Retried())
-        if delivery.message.attempts < attempt:
+        if delivery.counted_attempt < attempt:
             attempt = failures = 0  # It was replaced or redriven.
-        return failures + max(1, delivery.message.attempts - attempt)
+        return failures + max(1, delivery.counted_attempt - attempt)
 
-    def _attempt(self, delivery: Delivery) -> int:
-        """Return which attempt this is, also for a table that does not count them."""
+    def attempt(self, delivery: Delivery) -> int:
+        """Return which counted attempt this is, also for a table that does not store that."""
         inbox = self._subscription.inbox
-        return delivery.message.attempts if inbox is None or inbox.has("attempt") else self._failures_in_a_row(delivery)
+        return delivery.counted_attempt if inbox is None or inbox.has("attempt") else self._failures_in_a_row(delivery)
 
-    def may_fail_its_batch(self, delivery: Delivery) -> bool:
-        """Return whether a message must be handled alone, because it may be why its batches raise exceptions."""
-        if self.was_retried_here(delivery.message) and self._retried.get(delivery.message.seq, Retried()).has_returned:
-            return False
-        attempt = self._attempt(delivery)
-        return attempt >= ALONE_FROM_ATTEMPT or 1 < attempt == self._subscription.max_attempts
-
-    def was_retried_here(self, message: Any) -> bool:
-        """Return whether the previous attempt of a message has ended in this process."""
-        return self._retried.get(message.seq, Retried()).attempt == int(message.attempts) - 1
+    def has_only_failed(self, message: Any) -> bool:
+        """Return whether the previous attempt of a message has ended in this process, and none was interrupted."""
+        attempt, _, has_crashed = self._retried.get(message.seq, Retried())
+        return 0 < attempt == message.attempts - 1 and not has_crashed
 
     def _remember(self, delivery: Delivery, outcome: Outcome) -> None:
         failures = 0 if delivery.error is None else self._failures_in_a_row(delivery)
-        attempt = delivery.message.attempts - (not outcome.count)
-        self._retried[delivery.message.seq] = Retried(attempt, failures, delivery.has_returned)
+        attempt = delivery.counted_attempt - (not outcome.count)
+        self._retried[delivery.message.seq] = Retried(attempt, failures, delivery.crashes > 0)
         if len(self._retried) > MAX_REMEMBERED:
             self._retried.popitem(last=False)
 
@@ -97,48 +93,86 @@ class FailurePolicy:
         if self._retried:
             self._retried.pop(delivery.message.seq, None)
 
-    async def failed(self, delivery: Delivery, error: BaseException, *, use_on_error: bool = True) -> Outcome:
-        """Return the outcome of a message whose handler raised an exception."""
-        self._counts.failed += 1
+    async def failed(
+        self,
+        delivery: Delivery,
+        error: BaseException,
+        *,
+        use_on_error: bool = True,
+        is_shared: bool = False,
+        delays: dict[int, float] | None = None,
+    ) -> Outcome:
+        """Return the outcome of a message whose handler raised an exception.
+
+        Args:
+            is_shared: whether another message of its batch may be the cause.
+            delays: see `retry`.
+        """
+        self.counts.failed += 1
         delivery.fail(error)
-        on_error = self._subscription.on_error if use_on_error else None
-        outcome: Outcome | None = None if on_error else self._retry(delivery, error)
-        log.error(
-            "%s: handler failed for %s, %s",
-            self._name, delivery, "calling on_error" if outcome is None else self._describe(delivery, outcome),
-            exc_info=handler_exc_info(error), extra=delivery.log_fields,
-        )  # fmt: skip
-        if outcome is None:
-            try:
-                # Like a handler, it must not be able to cancel the worker's task.
-                outcome = await asyncio.create_task(self._run_on_error(delivery, error))
-            except asyncio.CancelledError:
-                if is_task_cancelled():
-                    raise
-            outcome = outcome or self._retry(delivery, error)
-            log.warning(
-                "%s: on_error was called for %s, %s", self._name, delivery, self._describe(delivery, outcome),
-                extra=delivery.log_fields,
+        has_on_error = use_on_error and self._subscription.on_error is not None
+        variables = delivery.handler_variables()
+
+        def report(action: str) -> None:
+            variables.run(
+                log.error, "%s: handler failed for %s, %s", self._name, delivery, action,
+                exc_info=handler_exc_info(error), extra=delivery.log_fields,
             )  # fmt: skip
+
+        chosen = None
+        if has_on_error:
+            report("calling on_error")
+            chosen = await self.ask_on_error(delivery, error)
+        outcome = chosen or self.retry(delivery, error, delays)
+        if is_shared and self._subscription.max_attempts != 1:
+            outcome = self.spare(delivery, outcome, error)
+        if has_on_error:
+            variables.run(
+                log.warning, "%s: on_error was called for %s, %s", self._name, delivery,
+                self._describe(delivery, outcome), extra=delivery.log_fields,
+            )  # fmt: skip
+        else:
+            report(self._describe(delivery, outcome))
         return outcome
 
-    def _retry(self, delivery: Delivery, error: BaseException) -> Retry:
-        """Return the usual outcome of a failure."""
+    def retry(self, delivery: Delivery, error: BaseException, delays: dict[int, float] | None = None) -> Retry:
+        """Return the usual outcome of a failure. Messages with the same `delays` and attempt get the same delay."""
         subscription = self._subscription
         delay = 0.0 if subscription.max_attempts else default_delay(self._failures_in_a_row(delivery))
         try:
             if subscription.backoff is not None:
-                delay = subscription.retry_delay(self._attempt(delivery))
+                delay = subscription.retry_delay(self.attempt(delivery))
         except BaseException as failure:
             if not is_failure(failure):
                 raise
             log.exception("%s: backoff= failed, %s", self._name, Retry(delay).action)
-        retry = Retry(delay, count=not delivery.is_outage(error))
-        retry.error = describe_exception(error)
-        return retry
+        if delays is not None:
+            delay = delays.setdefault(self.attempt(delivery), delay)
+        return retry_for(error, delay, not delivery.is_outage(error))
+
+    def spare(self, delivery: Delivery, outcome: Outcome, error: BaseException) -> Outcome:
+        """Return an outcome that does not end a message, because it has not failed alone."""
+        if not self.is_final(delivery, outcome):
+            return outcome
+        return retry_for(error, outcome.delay, not self._gives_up(delivery, Retry()))
+
+    def is_final(self, delivery: Delivery, outcome: Outcome) -> bool:
+        """Return whether an outcome ends a message, by itself or through `max_attempts`."""
+        return outcome.is_final or self._gives_up(delivery, outcome)
+
+    async def ask_on_error(self, delivery: Delivery, error: BaseException) -> Outcome | None:
+        """Return the outcome that `on_error` chooses. None means the usual one."""
+        if self._subscription.on_error is None:
+            return None
+        try:
+            # Like a handler, it must not be able to cancel the worker's task.
+            return await delivery.handler_variables().run(asyncio.create_task, self._run_on_error(delivery, error))
+        except asyncio.CancelledError:
+            if is_task_cancelled():
+                raise
+        return None
 
     async def _run_on_error(self, delivery: Delivery, error: BaseException) -> Outcome | None:
-        """Return the outcome that `on_error` returns. None means the usual one."""
         on_error = self._subscription.on_error
         assert on_error is not None
         try:
@@ -162,23 +196,38 @@ class FailurePolicy:
         if isinstance(outcome, Dead):
             return _dead(outcome.reason, describe_exception(error), outcome.with_statements)
         if isinstance(outcome, Retry):
-            outcome = Retry(outcome.delay, count=outcome.count)
-            outcome.error = describe_exception(error)
+            return retry_for(error, outcome.delay, outcome.count)
         return outcome
 
     def undecodable(self, delivery: Delivery, error: BaseException) -> Outcome:
         """Return the outcome of a message whose payload cannot be decoded."""
-        delivery.fail(error)
-        outcome = self._subscription.on_undecodable
+        outcome, what = self._subscription.on_undecodable, "cannot decode"
         if isinstance(error, ZstdMissing):
             # Nothing is wrong with the message, so it waits for a worker that can read it.
             outcome = Retry(self._visibility, count=False)
-        elif outcome is None:
+        elif _lacks_memory(error):
+            delay = self._visibility if self._subscription.backoff is None else self.retry(delivery, error).delay
+            outcome, what = retry_for(error, delay, True), "not enough memory to decode"
+        return self._refuse(delivery, error, outcome, what, "undecodable")
+
+    def no_outcome(self, delivery: Delivery, error: TypeError) -> Outcome:
+        """Return the outcome of a message whose handler has returned another value. A retry would repeat its work."""
+        self.counts.failed += 1
+        # To drop the message would lose what the handler wanted to commit.
+        outcome = None if delivery.has_effects else self._subscription.on_undecodable
+        refuse = partial(self._refuse, delivery, error, outcome, "handler returned no outcome for", "no outcome")
+        return delivery.handler_variables().run(refuse)
+
+    def _refuse(
+        self, delivery: Delivery, error: BaseException, outcome: Outcome | None, what: str, reason: str
+    ) -> Outcome:
+        delivery.fail(error)
+        if outcome is None:
             has_limit = self._subscription.max_attempts is not None
-            outcome = Dead("undecodable") if has_limit else Retry(self._visibility)
+            outcome = Dead(reason) if has_limit else retry_for(error, self._visibility, True)
         log.error(
-            "%s: cannot decode %s, %s: %s",
-            self._name, delivery, self._describe(delivery, outcome), describe_for_log(error), extra=delivery.log_fields,
+            "%s: %s %s, %s: %s", self._name, what, delivery, self._describe(delivery, outcome), describe_for_log(error),
+            extra=delivery.log_fields,
         )  # fmt: skip
         if isinstance(outcome, Dead):
             return _dead(outcome.reason, describe_exception(error), outcome.with_statements)
@@ -187,10 +236,10 @@ class FailurePolicy:
     def attempts_exhausted(self, delivery: Delivery) -> Outcome | None:
         """Return the outcome of a message that was delivered too often before. None if it can be handled.
 
-        This happens if its last attempt has crashed a worker, or if another worker has a larger `max_attempts`.
+        This happens if it has had too many crashes, or if another worker has a larger `max_attempts`.
         """
         limit = self._subscription.max_attempts
-        if limit is None or delivery.message.attempts <= limit or delivery.is_suspect:
+        if not delivery.is_exhausted:
             return None
         before = delivery.message.attempts - 1
         times = f"{before} time{'' if before == 1 else 's'}"
@@ -218,7 +267,7 @@ class FailurePolicy:
 
     def _gives_up(self, delivery: Delivery, outcome: Outcome) -> bool:
         limit = self._subscription.max_attempts
-        return not outcome.is_final and outcome.count and limit is not None and delivery.message.attempts >= limit
+        return not outcome.is_final and outcome.count and limit is not None and delivery.counted_attempt >= limit
 
     def _describe(self, delivery: Delivery, outcome: Outcome) -> str:
         """Describe for the log what the worker does next."""
@@ -239,6 +288,19 @@ class FailurePolicy:
         return (
             "deleting it because there is no dead_letter=" if target is None else f"moving it to table {target.table}"
         )
+
+
+def retry_for(error: BaseException, delay: float, count: bool) -> Retry:
+    """Return a retry that stores the text of an error."""
+    retry = Retry(delay, count=count)
+    retry.error = describe_exception(error)
+    return retry
+
+
+def _lacks_memory(error: BaseException) -> bool:
+    text = error.args[0] if isinstance(error, ValueError) and error.args else None
+    is_reported = type(text) is str and NO_MEMORY.match(text) is not None
+    return is_reported or isinstance(error, MemoryError) or isinstance(error.__cause__, MemoryError)
 
 
 def _dead(reason: str, error: str | None, with_statements: Sequence[Sequence[Any]] = ()) -> Dead:

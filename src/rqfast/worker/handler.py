@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Sequence
 from typing import Any, TypeAlias
 
 from .attempt import Attempt
 from .delivery import Delivery, State
 from .failures import is_failure, is_task_cancelled
-from .outcomes import Ack, BatchAck, Outcome, as_outcome
+from .outcomes import NoOutcome, Outcome, Retry, RetryAfter, as_outcome
 from .settlement import Settler
 from .sources import MessageSource
 from .subscription import Subscription
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
-CallResult: TypeAlias = Outcome | BaseException | list[Outcome] | None
-"""The outcome or error of a call, or an outcome for each message. None means that they were unclaimed or lost."""
+CallResult: TypeAlias = Outcome | BaseException | list[BaseException] | None
+"""The outcome or error of a call, or one for each message. None means that they were unclaimed or lost."""
 
 
 class HandlerRunner:
@@ -39,51 +39,31 @@ class HandlerRunner:
         self._failures = settler.failures
         self._stopping = stopping
 
-    async def run(self, deliveries: list[Delivery], called: Attempt | None = None) -> list[tuple[Delivery, Outcome]]:
-        """Return the outcome of each message, except for those that were unclaimed or lost.
+    async def run(self, delivery: Delivery, called: Attempt | None = None) -> Outcome | None:
+        """Return the outcome of a message, or None if it was unclaimed or lost.
 
         Args:
-            called: the attempt of the only message, if `DirectCalls` has already called the handler.
+            called: its attempt, if `DirectCalls` has already called the handler.
 
         Raises:
-            CancelledError: the worker stops, and the messages were unclaimed.
+            CancelledError: the worker stops, and the message was unclaimed.
         """
-        outcomes: list[tuple[Delivery, Outcome]] = []
-        payloads: dict[Delivery, Any] = {}
-        for delivery in deliveries:
-            if delivery.needs_slot and (outcome := self._failures.attempts_exhausted(delivery)):
-                outcomes.append((delivery, outcome))
-                continue
-            try:
-                payloads[delivery] = None if called else self.decode(delivery.message)
-            except BaseException as error:
-                if not is_failure(error):
-                    raise
-                outcomes.append((delivery, self._failures.undecodable(delivery, error)))
-        if self._subscription.batch is not None:
-            return outcomes + await self._run_batch(payloads)
-        result = await self.call(deliveries, payloads[delivery], called) if payloads else None
-        if isinstance(result, BaseException) and (outcome := await self.to_outcome(delivery, result)):
-            outcomes.append((delivery, outcome))
-        return outcomes
+        outcome, payload = (None, None) if called else self.prepare(delivery)
+        if outcome is not None:
+            return outcome
+        result = await self.call([delivery], payload, called)
+        return await self.to_outcome(delivery, result) if isinstance(result, BaseException) else None
 
-    async def _run_batch(self, payloads: dict[Delivery, Any]) -> list[tuple[Delivery, Outcome]]:
-        outcomes = []
-        for call in self._calls(list(payloads)):
-            result = await self.call(call, [payloads[delivery] for delivery in call])
-            for delivery, own in zip(call, for_each(result, len(call)), strict=False):
-                if outcome := await self.to_outcome(delivery, own):
-                    outcomes.append((delivery, outcome))
-        return outcomes
-
-    def _calls(self, deliveries: list[Delivery]) -> Iterator[list[Delivery]]:
-        """Split a batch. A message that keeps coming back gets its own call, or it would fail the others forever."""
-        alone = [one for one in deliveries if self._failures.may_fail_its_batch(one)]
-        if len(alone) < len(deliveries):
-            yield [one for one in deliveries if one not in alone]
-        for delivery in alone:
-            if not self._discard_if_lost(delivery):
-                yield [delivery]
+    def prepare(self, delivery: Delivery) -> tuple[Outcome | None, Any]:
+        """Return the outcome of a message that must not go to the handler, or else None and its payload."""
+        if delivery.past is not None and (outcome := self._failures.attempts_exhausted(delivery)):
+            return outcome, None
+        try:
+            return None, self.decode(delivery.message)
+        except BaseException as error:
+            if not is_failure(error):
+                raise
+            return self._failures.undecodable(delivery, error), None
 
     async def call(self, deliveries: list[Delivery], payload: Any, called: Attempt | None = None) -> CallResult:
         """Call the handler.
@@ -97,8 +77,6 @@ class HandlerRunner:
                 for delivery in () if called else deliveries:
                     delivery.start()
                 value = await (called or Attempt(deliveries)).run(payload)
-                for delivery in deliveries:
-                    delivery.has_returned = True
             finally:
                 for delivery in deliveries:
                     delivery.end()
@@ -108,7 +86,7 @@ class HandlerRunner:
                     task.uncancel()
             if is_batch and isinstance(value, list | tuple):
                 return _per_message(value, sum([one.size for one in deliveries]))
-            result: BaseException = as_outcome(value)
+            result = _result_of(value)
         except asyncio.CancelledError as error:
             if self._handle_cancellation(deliveries):
                 return None
@@ -118,40 +96,28 @@ class HandlerRunner:
                 raise
             # This includes SystemExit. Only a signal or worker.stop() ends the worker, never a handler.
             result = error
-        return self._for_batch(result, deliveries) if is_batch else result
-
-    def _for_batch(self, result: BaseException, deliveries: list[Delivery]) -> CallResult:
-        """Return what one outcome or error means for a whole batch."""
-        if not isinstance(result, Outcome) or result.is_empty:
-            return result
-        if not isinstance(result, Ack) or self._subscription.inbox is not None:
-            # It would be committed once for each message.
-            return TypeError(
-                "only an Ack of the queue's messages can commit publish= or with_statements= once for a whole batch; "
-                "return a list with one outcome for each message"
-            )
-        if any(one.lease_lost or one.state is State.FINISHED for one in deliveries):
-            self._settler.unclaim([one for one in deliveries if not self._discard_if_lost(one)])
-            return None
-        return BatchAck(result, deliveries) if deliveries[1:] or deliveries[0].rest else result
+        return result
 
     async def to_outcome(self, delivery: Delivery, result: Outcome | BaseException) -> Outcome | None:
         """Convert the handler's result or error to the outcome to save.
 
         Return None if there is nothing to save, because the message was unclaimed or its lease was lost.
         """
-        if self._discard_if_lost(delivery):
+        if not self.is_valid(delivery):
             return None
+        if type(result) is NoOutcome:
+            return self._failures.no_outcome(delivery, result.cause)
         outcome = result if isinstance(result, Outcome) else await self._failures.failed(delivery, result)
-        return None if self._discard_if_lost(delivery) else self._failures.finalize(delivery, outcome)
+        return self._failures.finalize(delivery, outcome) if self.is_valid(delivery) else None
 
-    def _discard_if_lost(self, delivery: Delivery) -> bool:
+    def is_valid(self, delivery: Delivery) -> bool:
+        """Return whether a result can still be saved for a message. If not, count it as discarded or lost."""
         if delivery.state is State.FINISHED:
             self._settler.counts.discarded += 1
-            return True
+            return False
         if delivery.lease_lost:
             self._settler.lose(delivery)
-        return delivery.lease_lost
+        return not delivery.lease_lost
 
     def _handle_cancellation(self, deliveries: Sequence[Delivery]) -> bool:
         """Unclaim the messages if the worker cancelled the handler. Return whether it did.
@@ -178,15 +144,20 @@ class HandlerRunner:
         return True
 
 
-def _per_message(values: Sequence[Any], count: int) -> list[Outcome]:
-    """Convert the list that a batch handler has returned to one outcome for each message."""
+def _per_message(values: Sequence[Any], count: int) -> CallResult:
+    """Convert the list that a batch handler has returned to a result for each message."""
     if len(values) != count:
-        raise TypeError(
-            f"a batch handler must return one outcome, or one for each of its {count} messages, got {len(values)}"
-        )
-    return [as_outcome(one) for one in values]
+        text = f"a batch handler must return one outcome, or one for each of its {count} messages, got {len(values)}"
+        return NoOutcome(TypeError(text))
+    return [_result_of(one) for one in values]
 
 
-def for_each(result: CallResult, count: int) -> Sequence[BaseException]:
-    """Return the outcome or error of each message of a call."""
-    return [] if result is None else result if isinstance(result, list) else [result] * count
+def _result_of(value: Any) -> BaseException:
+    """Return the outcome that a handler has returned, or an error if the value shows that its work is not done."""
+    try:
+        return as_outcome(value)
+    except TypeError as error:
+        if isinstance(value, Exception) and not isinstance(value, Outcome):
+            return value  # `asyncio.gather` can return it for a message of a batch.
+        is_unfinished = isinstance(value, BaseException | Awaitable | Generator | AsyncGenerator)
+        return error if is_unfinished or any(value is one for one in (False, Retry, RetryAfter)) else NoOutcome(error)

@@ -10,7 +10,7 @@ import time
 from collections import deque
 from contextlib import suppress
 
-from ..dispatch.holding import HoldPolicy, KnownLimits, PassedOver
+from ..dispatch.holding import MAX_URGENT_WAIT, HoldPolicy, KnownLimits, PassedOver
 from ..errors import RqfastError
 from .delivery import Claimed, Delivery
 from .room import Room
@@ -83,6 +83,17 @@ class HeldMessages:
             self._waiting.extendleft(reversed(first))
             self._waiting.extend(others)
 
+    def add_first(self, delivery: Delivery) -> None:
+        """Hold a message for the next free slot, however long that takes."""
+        delivery.held_since = math.inf
+        with self._lock:
+            self._waiting.appendleft(delivery)
+
+    def is_outdated(self, delivery: Delivery) -> bool:
+        """Return whether a message has waited for too long under a rate, or while the queue is paused."""
+        is_urgent = delivery.subscription.inbox is None and self._limits.urgent.match(delivery.group_id)
+        return is_urgent and self._now() - delivery.held_since > MAX_URGENT_WAIT
+
     def watch(self) -> None:
         """Check the messages that are left from time to time."""
         if self._timer is None and self._waiting:
@@ -96,7 +107,7 @@ class HeldMessages:
             with self._lock:
                 if not self._waiting:
                     break
-                if taken and (taken[0].runs_alone or self._waiting[0].runs_alone or self._waiting[0].size > count):
+                if taken and (taken[0].is_suspect or self._waiting[0].is_suspect or self._waiting[0].size > count):
                     break
                 delivery = self._waiting.popleft()
             if self.may_start(delivery, self._now() - delivery.held_since):
@@ -112,7 +123,7 @@ class HeldMessages:
                 return None
             delivery = self._waiting[0]
             if (
-                delivery.needs_slot
+                delivery.past is not None
                 or delivery.rest
                 or self._policy.must_return(delivery.message, self._now() - delivery.held_since)
             ):
@@ -124,9 +135,16 @@ class HeldMessages:
         """Return whether a message of a run has expired, or has too little of its lease left."""
         return self._policy.must_return(message, 0.0)
 
+    def is_late(self, delivery: Delivery, waited: float = 0.0) -> bool:
+        """Return whether a message must not go to the handler any more. One that it has seen does not expire."""
+        if delivery.lease_lost or delivery.has_expired:
+            return True
+        message = delivery.message
+        return self._policy.is_old(message) if delivery.has_started else self._policy.must_return(message, waited)
+
     def may_start(self, delivery: Delivery, waited: float = 0.0) -> bool:
         """Return whether a message may go to the handler now. If not, unclaim it."""
-        if delivery.lease_lost or self._policy.must_return(delivery.message, waited):
+        if self.is_late(delivery, waited):
             self.return_late([delivery])
             return False
         return True
@@ -152,7 +170,7 @@ class HeldMessages:
                 "their groups. If this happens often, raise visibility (%g s)",
                 late[0].subscription.name, stalled, self._visibility,
             )  # fmt: skip
-        if waited := sum(not self._policy.must_return(one.message, 0.0) for one in late):
+        if waited := sum(not self.is_late(one) for one in late):
             self._room.on_late(waited)
         self._return(late)
 

@@ -29,6 +29,8 @@ from ..inbox.table import Address, Inbox, as_address
 from ..messages import PublishItem
 from ..text import escape_control_characters
 from ..transport.aio import AsyncTransport
+from .delivery import Past
+from .inbox_crashes import RowCrashes
 from .sources import REFUSALS, MessageSource
 
 log: logging.Logger = logging.getLogger("rqfast")
@@ -91,6 +93,7 @@ class InboxSource(MessageSource):
         self._sql: InboxStatements | None = None
         self._cursor = GroupCursor(self._address.selection, dead_letter if isinstance(dead_letter, str) else None)
         self._refused = RefusedRows(self._api.now)
+        self._crashes = RowCrashes(self._api)
         self._settlements = SettlementQueue(self._wake)
         self._claims: deque[PendingClaim] = deque()
         self._taken: list[PendingClaim] = []
@@ -184,15 +187,12 @@ class InboxSource(MessageSource):
         self._notified = False
         self._timer.poll_now()
 
-    def decode(self, message: Row) -> Any:
-        return self._api.decode(message.raw)
-
     # -- settlements --------------------------------------------------------------------------------------
 
     def ack(
         self, message: Row, publish: Sequence[PublishItem] = (), with_statements: Sequence[Sequence[Any]] = ()
     ) -> Future[None]:
-        addition = self._api.additions(message.id, publish, with_statements)
+        addition = self._api.additions(message.id, publish, [*with_statements, *self._crashes.finished(message)])
         return self._settlements.add(RowChange(message, DONE, addition=addition))
 
     def nack(self, message: Row, delay: float = 0.0, error: str | None = None, count: bool = True) -> Future[None]:
@@ -204,18 +204,22 @@ class InboxSource(MessageSource):
                 self._timer.poll_in(delay)
                 delay = 0.0
             return self.defer(message, delay, count)
-        return self._settlements.add(RowChange(message, PARK if delay else UNLOCK, delay, count))
+        return self._retry(message, PARK if delay else UNLOCK, delay, count)
 
     def defer(self, message: Row, delay: float, count: bool = True) -> Future[None]:
         """See `MessageSource.defer`. Without a column for the time, the row is due at once."""
         if self._inbox.has("retry_at"):
-            return self._settlements.add(RowChange(message, RETRY_LATER, delay, count))
+            return self._retry(message, RETRY_LATER, delay, count)
         if delay and not self._warned_no_delay:
             self._warned_no_delay = True
             log.warning(
                 "table %s has no column with the role retry_at, so its rows are retried without a delay", self.name,
             )  # fmt: skip
-        return self._settlements.add(RowChange(message, UNLOCK, count=count))
+        return self._retry(message, UNLOCK, 0.0, count)
+
+    def _retry(self, row: Row, action: int, delay: float, count: bool) -> Future[None]:
+        addition = self._api.additions(row.id, (), self._crashes.retried(row, count))
+        return self._settlements.add(RowChange(row, action, delay, count, addition=addition))
 
     def dead_letter(
         self,
@@ -233,28 +237,32 @@ class InboxSource(MessageSource):
                 None if error is None else escape_control_characters(error),
             )  # fmt: skip
             return self.ack(message, with_statements=with_statements)
-        addition = self._api.additions(message.id, (), with_statements)
+        addition = self._api.additions(message.id, (), [*with_statements, *self._crashes.finished(message)])
         texts = (_storable(reason), None if error is None else _storable(error))
         return self._settlements.add(RowChange(message, DEAD, dead_reason=texts, addition=addition))
 
     def unclaim(self, message: Row) -> Future[None]:
-        if message.was_interrupted:
-            return self.postpone(message, -1.0)
-        return self._settlements.add(RowChange(message, UNCLAIM))
+        return self.unclaim_unused(message)
 
     def unclaim_unused(self, message: Row, delay: float = 0.0) -> Future[None]:
-        return self.postpone(message, delay) if delay else self.unclaim(message)
+        """See `MessageSource.unclaim_unused`. An interrupted row keeps a lease that has ended, for the next claim."""
+        addition = self._api.additions(message.id, (), self._crashes.unclaimed(message))
+        if message.was_interrupted:
+            return self._settlements.add(RowChange(message, EXTEND, -1.0, False, addition=addition))
+        return self._settlements.add(RowChange(message, UNCLAIM, addition=addition))
 
-    def may_be_interrupted(self, message: Row) -> bool:
-        return message.was_interrupted
+    def claimed_before(self, messages: list[Row]) -> list[Row]:
+        return [one for one in messages if one.was_interrupted or one.attempts > 1]
 
-    async def interrupted(self, messages: Sequence[Row]) -> set[Any]:
-        return {one.id for one in messages}
+    async def pasts(self, messages: Sequence[Row]) -> dict[Any, Past]:
+        return await self._crashes.pasts(messages)
 
-    def postpone(self, message: Row, delay: float) -> Future[None]:
-        """Unclaim a suspect for `delay` seconds. It keeps a lease that ends then, so the next claim suspects it too."""
-        self._timer.poll_in(max(0.0, delay))
-        return self._settlements.add(RowChange(message, EXTEND, delay, False))
+    def save_starts(self, starts: Sequence[tuple[Row, int]]) -> Future[None]:
+        return self._api.run(self._crashes.started([row for row, _ in starts]))
+
+    async def count_by_state(self) -> dict[str, int]:
+        now = stored_time(self._inbox, "locked_until", self._api.now())
+        return await self._count("inbox_left", [(await self._statements()).left, None, now, self._cursor.parameter()])
 
     def extend(self, messages: Sequence[Row], visibility: float) -> Future[list[Row]]:
         return asyncio.get_running_loop().create_task(self._settlements.extend(messages, visibility))

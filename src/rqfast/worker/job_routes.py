@@ -23,6 +23,8 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 
 # A run that this worker cannot handle waits for a tenth of its age, within these bounds in seconds.
 MIN_DELAY, MAX_DELAY = 0.1, 60.0
+# The same while its job waits for the last chance of a suspect.
+BLOCKED_DELAY = 1.0
 
 
 def has_scheduled(claimed: list[Delivery]) -> bool:
@@ -99,6 +101,8 @@ class JobRoutes:
         if job is None or job.paused:
             age = claimer.source.now() - (getattr(message, "published_at", None) or 0.0)
             delay = min(max(MIN_DELAY, age / 10), MAX_DELAY)
+        elif job.work.is_blocked and not claimer.work.is_blocked:
+            delay = BLOCKED_DELAY
         else:
             with suppress(RqfastError):  # Then it goes back.
                 is_valid = job.visibility == claimer.visibility or not await job.source.extend(

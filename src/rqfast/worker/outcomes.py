@@ -208,14 +208,28 @@ class Unclaim(Outcome):
     is_final = False
     count = False
 
-    def __init__(self, delay: float, *, was_seen: bool) -> None:
+    def __init__(self, delay: float, *, was_seen: bool, is_suspect: bool = False, has_expired: bool = False) -> None:
         super().__init__()
         self.delay = delay
         self.was_seen = was_seen
+        self._is_suspect = is_suspect
+        self._has_expired = has_expired
 
     def settle(self, source: MessageSource, message: Any) -> Future[Any]:
         """See `Outcome.settle`."""
-        return source.unclaim(message) if self.was_seen else source.unclaim_unused(message, self.delay)
+        if self._has_expired:
+            return source.expire(message)
+        if not self.was_seen:
+            return source.unclaim_unused(message, self.delay)
+        return source.unclaim_suspect(message) if self._is_suspect else source.unclaim(message)
+
+
+class NoOutcome(Outcome):
+    """The handler has done its work, but has returned another value than an outcome."""
+
+    def __init__(self, cause: TypeError) -> None:
+        super().__init__()
+        self.cause = cause
 
 
 class HandlerAsleep(BaseException):

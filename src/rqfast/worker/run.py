@@ -30,7 +30,6 @@ from .sources import MessageSource, QueueSource
 from .subscription import Subscription
 from .suspects import Quarantine
 from .threads import DaemonThreadPool, loop_processes
-from .trials import Trials
 
 if TYPE_CHECKING:
     from .worker import Worker
@@ -71,9 +70,8 @@ class WorkerRun:
         self._watching: asyncio.Task[None] | None = None
         self._error: BaseException | None = None
         self._threads = DaemonThreadPool(self.loop, f"rqfast-{worker.name}", self._count_discarded)
-        self._trials = Trials(transport.worker_api)
         limits = KnownLimits(transport.worker_api.statements)
-        self._shared = Shared(self.hooks, self._threads, Quarantine(self._trials), limits, self._on_fatal)
+        self._shared = Shared(self.hooks, self._threads, Quarantine(self._on_fatal), limits, self._on_fatal)
         self.lease_renewer: LeaseRenewer = LeaseRenewer(transport)
 
     @property
@@ -105,7 +103,7 @@ class WorkerRun:
     def start_nothing(self) -> None:
         """Start no held message from now on. Any thread may call this, and `stop` must follow."""
         for consumer in self.consumers:
-            consumer.held.is_closed = True
+            consumer.work.close()
 
     def _on_fatal(self, error: BaseException) -> None:
         if self._error is None:
@@ -182,7 +180,7 @@ class WorkerRun:
                     consumer.name,
                 )
         await store_schedules(self.transport, self._worker.name, self._worker.schedules)
-        self.lease_renewer.start(self.consumers)
+        self.lease_renewer.start([one.slots for one in self.consumers])
         await self.pauses.start(self.consumers)
         routes = JobRoutes(self.transport, self._worker.schedules, self.consumers)
         for consumer in self.consumers:
@@ -209,9 +207,9 @@ class WorkerRun:
         }
 
     def _overdue(self) -> list[str]:
-        return sorted(
-            one.overdue_text for consumer in self.consumers for one in consumer.active.copy() if one.is_overdue
-        )
+        overdue = [one for consumer in self.consumers for one in consumer.active.copy() if one.is_overdue]
+        # The first message of a batch has its time limit.
+        return sorted(one.overdue_text for one in overdue if one.progress.time_limit)
 
     def _make_consumer(self, subscription: Subscription) -> Consumer:
         worker, visibility = self._worker, subscription.visibility or self._worker.visibility
@@ -266,7 +264,7 @@ class WorkerRun:
             consumer.slots.cancel()
         await self._wait_ended(time.monotonic() + CANCEL_TIMEOUT)
         abandoned = await asyncio.gather(*(consumer.abandon() for consumer in self.consumers))
-        await self._trials.close(CANCEL_TIMEOUT)
+        self._shared.quarantine.close()
         await self.lease_renewer.stop()
         self._threads.close()
         await self._heartbeat.stop(CANCEL_TIMEOUT)

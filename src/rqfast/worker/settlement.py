@@ -68,7 +68,7 @@ class Settler:
         self._awaited: list[Future[Any]] = []
         self._answered = asyncio.Event()
         self._refusals: set[asyncio.Task[None]] = set()
-        self._waiters: dict[Delivery, Future[None]] = {}
+        self._waiters: dict[Delivery, asyncio.Event] = {}
         self._error: RqfastError | None = None
         self._repeated = 0
         self._is_notified = False
@@ -122,7 +122,11 @@ class Settler:
         runs: set[str] = set()
         for delivery in sorted(deliveries, key=attrgetter("position")) if self._has_runs else deliveries:
             if delivery.state is not State.FINISHED:
-                delivery.outcome = Unclaim(delay, was_seen=delivery.state is not State.CLAIMED)
+                has_expired = delivery.has_expired
+                was_seen = delivery.state is not State.CLAIMED and not has_expired
+                delivery.outcome = Unclaim(
+                    delay, was_seen=was_seen, is_suspect=delivery.is_suspect, has_expired=has_expired
+                )
                 self.finish(delivery)
                 if delivery.group_id in runs:
                     self._settled(delivery)
@@ -137,7 +141,7 @@ class Settler:
         This also ends if the database refuses a `BatchAck` that is watched.
         """
         if delivery.state is not State.FINISHED:
-            await self._waiters.setdefault(delivery, self._loop.create_future())
+            await self._waiters.setdefault(delivery, asyncio.Event()).wait()
         return delivery.outcome is not None and delivery.outcome.is_final and not delivery.lease_lost
 
     # -- sending ------------------------------------------------------------------------------------------
@@ -246,7 +250,7 @@ class Settler:
         outcome = delivery.outcome
         assert outcome is not None
         if type(outcome) is Unclaim:
-            self.counts.given_back += outcome.was_seen
+            self.counts.given_back += outcome.was_seen and delivery.has_started
             return
         self.finish(delivery)
         self.counts.add(outcome, times=delivery.size)
@@ -312,7 +316,10 @@ class Settler:
             )  # fmt: skip
             delivery.outcome = Retry(self._visibility)
         else:
-            outcome = await self.failures.failed(delivery, error, use_on_error=not delivery.was_refused)
+            is_shared = type(outcome) is BatchAck and len(outcome.deliveries) > 1
+            outcome = await self.failures.failed(
+                delivery, error, use_on_error=not delivery.was_refused, is_shared=is_shared
+            )
             delivery.outcome = self.failures.finalize(delivery, outcome)
 
     def _on_refusal_handled(self, delivery: Delivery, task: asyncio.Task[None]) -> None:
@@ -342,14 +349,14 @@ class Settler:
 
     def finish(self, delivery: Delivery) -> None:
         """Note that a message is no longer in work."""
-        delivery.state = State.FINISHED
+        delivery.state, delivery.variables = State.FINISHED, None
         self.active.discard(delivery)
         if self._waiters:
             self._wake(delivery)
 
     def _wake(self, delivery: Delivery) -> None:
-        if (waiter := self._waiters.pop(delivery, None)) and not waiter.done():
-            waiter.set_result(None)
+        if waiter := self._waiters.pop(delivery, None):
+            waiter.set()
 
 
 def _cancelled() -> OutcomeUnknown:

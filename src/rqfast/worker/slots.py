@@ -7,18 +7,14 @@ import logging
 import math
 import time
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
-from .attempt import Attempt
 from .delivery import Delivery, State
-from .direct_calls import direct_calls
 from .handler import HandlerRunner
+from .list_calls import ListCalls
 from .outages import LOG_INTERVAL
-from .run_batch import RunBatch
-from .run_calls import RunCalls
-
-if TYPE_CHECKING:
-    from .consumer import Consumer, Shared
+from .single_calls import SingleCalls
+from .work import Work
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -33,20 +29,20 @@ class Slots:
         stopping: set when the worker stops. A cancelled handler then ends its slot, not just its call.
     """
 
-    def __init__(self, consumer: Consumer, shared: Shared, size: int) -> None:
-        subscription = self._subscription = consumer.subscription
-        self._consumer = consumer
-        self._shared = shared
+    def __init__(self, work: Work, size: int, on_fatal: Callable[[BaseException], None]) -> None:
+        subscription = self._subscription = work.subscription
+        self.work = work
+        self._on_fatal = on_fatal
         self._size = size
         self._batch = subscription.batch or 1
-        self._held, self._settler, self._events = consumer.held, consumer.settler, consumer.events
+        self._held, self._settler = work.held, work.settler
         self._tasks: set[asyncio.Task[None]] = set()
         self._free_since = deque([time.monotonic()] * size)
         self._busy_since = self._busy_seconds = 0.0
         self._next_stuck_log = -math.inf
         self.stopping: asyncio.Event = asyncio.Event()
-        self._runner = HandlerRunner(subscription, consumer.source, self._settler, self.stopping)
-        self._direct = direct_calls(subscription, consumer.source, shared.hooks)
+        runner = HandlerRunner(subscription, work.source, work.settler, self.stopping)
+        self._calls = ListCalls(work, runner) if subscription.batch else SingleCalls(work, runner)
 
     @property
     def count(self) -> int:
@@ -81,33 +77,10 @@ class Slots:
         while deliveries:
             for delivery in deliveries:
                 delivery.task = task
-            first = deliveries[0]
-            if first.runs_alone:
-                async with self._shared.quarantine.alone(self._consumer, first) as may_start:
-                    if may_start:
-                        await self._call(deliveries, waited)
-            elif self._subscription.run and self._subscription.batch:
-                await RunBatch(self._consumer, self._runner, deliveries).run(waited)
-            elif first.rest:
-                await RunCalls(self._consumer, self._runner, self._direct, first).run(waited)
-            elif self._direct is not None and not first.needs_slot:
-                calls = self._direct(first, self._held, self._settler, self._settler.counts, self._runner)
-                await calls.run()
-                if calls.delivery is not None:
-                    await self._call([calls.delivery], 0.0, calls.attempt)
-                self._consumer.notify()
-            else:
-                await self._call(deliveries, waited)
+            await self._calls.run(deliveries, waited)
             deliveries, waited = self._held.take(self._batch), 0.0
         if task in self._tasks:
             self._release(task)
-
-    async def _call(self, deliveries: list[Delivery], waited: float, called: Attempt | None = None) -> None:
-        self._settler.counts.claimed += 0 if called else len(deliveries)
-        with self._events.claimed(deliveries, waited):
-            for delivery, outcome in await self._runner.run(deliveries, called):
-                self._settler.handled(delivery, outcome)
-                self._settler.add(delivery)
 
     def _release(self, task: asyncio.Task[None]) -> None:
         self._tasks.remove(task)
@@ -115,10 +88,10 @@ class Slots:
         self._free_since.append(now := time.monotonic())
         if not self.count:
             self._busy_seconds += now - self._busy_since
-        self._consumer.notify()
+        self.work.notify()
 
     def _unfinished(self, task: asyncio.Task[None]) -> list[Delivery]:
-        return [one for one in self._consumer.active.copy() if one.task is task and one.outcome is None]
+        return [one for one in self.work.active.copy() if one.task is task and one.outcome is None]
 
     def _on_ended(self, task: asyncio.Task[None]) -> None:
         """Clean up after a slot that was cancelled or has failed."""
@@ -126,7 +99,7 @@ class Slots:
             return
         unfinished = self._unfinished(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._shared.on_fatal(error)
+            self._on_fatal(error)
         elif not self.stopping.is_set():
             log.warning(
                 "%s: a task of the worker was cancelled by other code; the worker replaces it and returns its %d "
@@ -195,5 +168,5 @@ class Slots:
 
     def _stuck(self) -> tuple[int, list[str]]:
         """Return how many slots are occupied by handlers that lost their lease, and the groups of the messages."""
-        stuck = [one for one in self._consumer.active.copy() if one.lease_lost and one.state is State.RUNNING]
+        stuck = [one for one in self.work.active.copy() if one.lease_lost and one.state is State.RUNNING]
         return len({one.task for one in stuck}), list(dict.fromkeys(one.message.group_id for one in stuck))

@@ -8,14 +8,17 @@ from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from typing import Any, Protocol
 
+import orjson
+
 from .._core import MAX_LARGE, Claim, Lease
 from ..backends.base import Query
 from ..errors import RqfastError, SchemaError, StatementError
-from ..group_filter import GroupFilter
+from ..group_filter import GroupFilter, prefix_upper_bound
 from ..messages import Message, PublishItem, Step
 from ..text import describe_traceback
 from ..transport.aio import AsyncTransport
 from ..transport.worker_api import WorkerApi
+from .delivery import SUSPECT_CRASHES, Past
 from .run_sizes import RunSizes
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
@@ -94,7 +97,8 @@ class MessageSource(Protocol):
         """Let a claim that waits return nothing. If its request is under way, it still gets what that finds."""
 
     def decode(self, message: Any) -> Any:
-        """Return the payload, decoded by the transport's decoder."""
+        """Return the payload, decoded by the transport's decoder. It is a new object each time."""
+        return self._api.decode(message.raw)
 
     def ack(
         self, message: Any, publish: Sequence[PublishItem] = (), with_statements: Sequence[Sequence[Any]] = ()
@@ -142,11 +146,29 @@ class MessageSource(Protocol):
     def unclaim_unused(self, message: Any, delay: float = 0.0) -> Future[Any]:
         """Unclaim a message that no handler has seen. Its group waits for `delay` seconds."""
 
-    def may_be_interrupted(self, message: Any) -> bool:
-        """Return whether `interrupted` must be asked about a claimed message."""
+    def unclaim_suspect(self, message: Any) -> Future[Any]:
+        """Like `unclaim`, for a message that must stay a suspect."""
+        return self.unclaim(message)
 
-    async def interrupted(self, messages: Sequence[Any]) -> set[Any]:
-        """Return the ids of the messages whose previous attempt ended without an outcome, as in a crash."""
+    def expire(self, message: Any) -> Future[Any]:
+        """Move a message whose time has ended to the dead letters of the queue. Rows have no such time."""
+        return self._api.dead_letter(message, "expired", None)
+
+    def claimed_before(self, messages: list[Any]) -> list[Any]:
+        """Return those of these messages that have had an earlier attempt."""
+
+    async def pasts(self, messages: Sequence[Any]) -> dict[Any, Past]:
+        """Return what has become of the earlier attempts of claimed messages, by their ids."""
+
+    def save_starts(self, starts: Sequence[tuple[Any, int]]) -> Future[None]:
+        """Save that handlers get these messages, each with its number of crashes so far."""
+
+    async def count_by_state(self) -> dict[str, int]:
+        """Return how many messages of this source wait for each of the `REASONS` of `burst.py`."""
+
+    async def _count(self, name: str, statement: list[Any]) -> dict[str, int]:
+        [rows] = await self._api.query(Query([name], [statement], list, may_be_slow=True))
+        return {state: count for state, count in rows if count}
 
     def extend(self, messages: Sequence[Any], visibility: float) -> Future[list[Any]]:
         """Extend leases to `visibility` seconds from now. Return the messages whose lease was lost."""
@@ -256,9 +278,6 @@ class QueueSource(MessageSource):
         while claims:
             self._api.end_wait(claims.pop())
 
-    def decode(self, message: Lease[Any]) -> Any:
-        return message.event
-
     def ack(
         self,
         message: Lease[Any],
@@ -321,13 +340,31 @@ class QueueSource(MessageSource):
     def unclaim_unused(self, message: Lease[Any], delay: float = 0.0) -> Future[Any]:
         return self._api.unclaim_unused(message, delay)
 
-    def may_be_interrupted(self, message: Lease[Any]) -> bool:
-        return message.attempts > 1
+    def unclaim_suspect(self, message: Lease[Any]) -> Future[Any]:
+        return self._api.unclaim_suspect(message)
 
-    async def interrupted(self, messages: Sequence[Lease[Any]]) -> set[int]:
-        statement = [self._api.statements.operate["interrupted"], str([one.seq for one in messages])]
-        [rows] = await self._api.read(["interrupted"], [statement])
-        return {row[0] for row in rows}
+    def claimed_before(self, messages: list[Lease[Any]]) -> list[Lease[Any]]:
+        return [one for one in messages if one.attempts > 1]
+
+    async def pasts(self, messages: Sequence[Lease[Any]]) -> dict[int, Past]:
+        attempts = {one.seq: one.attempts for one in messages}
+        [rows] = await self._api.read(["pasts"], [[self._api.statements.operate["pasts"], str(list(attempts))]])
+        pasts = {}
+        for seq, text in rows:
+            if text is not None:
+                failures, crashes, has_start, expires, has_crashed_alone = orjson.loads(text)
+                failures = attempts[seq] - 1 if has_crashed_alone else failures
+                pasts[seq] = Past(failures, crashes, bool(has_start) and crashes >= SUSPECT_CRASHES, expires)
+        return pasts
+
+    def save_starts(self, starts: Sequence[tuple[Lease[Any], int]]) -> Future[None]:
+        rows = orjson.dumps([(one.seq, one.token, crashes) for one, crashes in starts]).decode()
+        return self._api.run([[self._api.statements.operate["starts_save"], rows]])
+
+    async def count_by_state(self) -> dict[str, int]:
+        kind, groups = self._groups or ("prefix", orjson.dumps(["", prefix_upper_bound("")]).decode())
+        sql = self._api.statements.operate[f"groups_left_{kind}"]
+        return await self._count(f"groups_left_{kind}", [sql, self.now(), self._min_priority, groups])
 
     def extend(self, messages: Sequence[Lease[Any]], visibility: float) -> Future[list[Any]]:
         return self._transport.extend_many(messages, visibility)

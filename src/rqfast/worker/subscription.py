@@ -76,7 +76,8 @@ class Subscription(OldSubscription):
             message is claimed alone.
         prefetch: how many more messages, of other groups, are claimed while the handlers run. With 0, a message is only
             claimed for a free handler. By default, the worker holds what its handlers finish in about 50 ms.
-        max_attempts: after how many deliveries a failing message goes to `dead_letter`.
+        max_attempts: after how many failed attempts a message goes to `dead_letter`. So does one that is interrupted
+            by more crashes than this.
         dead_letter: where such messages go. True means the dead letters of the queue, a str another group, and an
             `Inbox` a table with the same columns.
         backoff: how long the group waits after a failure: seconds, an `Exponential`, or a function of the attempt.
@@ -84,8 +85,8 @@ class Subscription(OldSubscription):
         timeout: how long one call of the handler can take, in seconds. An async handler is then cancelled and fails
             with TimeoutError. A plain function cannot be cancelled, so it is reported, and its group waits.
         on_error: `on_error(error, context)` returns the outcome of a failure, or None for the default one.
-        on_undecodable: the outcome of a payload that cannot be decoded. By default it becomes a dead letter. Without
-            `max_attempts` it is retried after `visibility`.
+        on_undecodable: the outcome if a payload cannot be decoded, or the handler returns no outcome. By default the
+            message becomes a dead letter. Without `max_attempts` it is retried after `visibility`.
         decode: converts the stored text to the payload, instead of the handler's annotation.
         transactional: allows `ctx.publish` and `ctx.execute`, which commit together with the message's Ack.
         name: the name for logs, hooks and `pause`. By default, the handler's name.

@@ -1,11 +1,7 @@
-"""Keeps messages apart that may have crashed a process, so that a crash harms only the one that caused it.
+"""Keeps messages apart that may crash a process, so that a crash ends only the one that causes it.
 
-A crash counts as an attempt of every message that the process had claimed. These messages are *suspects*. A worker
-runs one suspect at a time. For the first seconds, it also *holds* the other claim loops, so that nothing else runs.
-
-A last attempt that runs alone is a *trial*. The worker stores this before it calls the handler, so a crash during a
-trial makes a dead letter. If another last attempt is interrupted, a different message may have caused the crash. The
-message then gets an *extra* attempt, which is always a trial.
+A message is a *suspect* from its second crash until its next outcome. A worker runs one suspect at a time, next to its
+other messages. If one more crash would make the suspect a dead letter, this is its *last chance*, and it runs alone.
 """
 
 from __future__ import annotations
@@ -13,234 +9,180 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import random
 import time
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from operator import attrgetter
+from typing import Protocol
 
-from ..errors import RqfastError
-from .delivery import Delivery, State
+from .delivery import SUSPECT_CRASHES, Delivery, State
 from .outages import LOG_INTERVAL
-from .trials import Trials
-
-if TYPE_CHECKING:
-    from .consumer import Consumer
+from .work import Work
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
-# A suspect waits for other handlers until they have run for this many seconds.
-MAX_WAIT = 2.0
-CHECK_INTERVAL = 0.005
+# A subscription is slow if its handlers do not end within this many seconds. Waits are also checked this often.
+SLOW_SECONDS = 1.0
 
-# For how many seconds in all the worker holds its claims, and how long a suspect waits in the queue at most. The
-# time is random, so that a message cannot crash each time just when other suspects are claimed.
-MIN_HOLD, MAX_HOLD = 4.0, 6.0
+# A handler that has run for this many seconds may hang. The whole worker no longer waits for it, but suspects do.
+HANG_SECONDS = 3600.0
 
-# After this many seconds without a suspect, the next one comes from a new crash.
-QUIET_SECONDS = 30.0
 
-# When the time for holding is used up, extra attempts follow each other for this many seconds. Then others get as many.
-EXTRA_SECONDS = 1.0
+class Member(Protocol):
+    """What the quarantine needs of a subscription."""
 
-# Suspects do not wait in the worker for one that has run for this many seconds.
-SLOW_SECONDS = 0.1
+    work: Work
 
-# A handler that has run for this many seconds may hang, so no suspect waits for it any longer.
-MAX_SECONDS = 300.0
+    def fill(self) -> None:
+        """Give held messages to the free slots."""
 
 
 class Quarantine:
-    """The one place for a suspect that all subscriptions of a worker share.
+    """The line of suspects that all subscriptions of a worker share. They keep their leases, but take no slots."""
 
-    Attributes:
-        holder: the consumer whose suspects run alone. No other one claims.
-    """
+    def __init__(self, on_fatal: Callable[[BaseException], None]) -> None:
+        self.members: list[Member] = []
+        self._on_fatal = on_fatal
+        self._line: dict[Delivery, Member] = {}
+        self._current: Delivery | None = None
+        # These are no suspects, but one more crash would end them. So they never run next to a suspect.
+        self._at_risk: list[Delivery] = []
+        self._changed = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+        self._next_log = -math.inf
 
-    def __init__(self, trials: Trials) -> None:
-        self.consumers: list[Consumer] = []
-        self.holder: Consumer | None = None
-        self._trials = trials
-        self._suspect: Delivery | None = None
-        self._since = self._held_since = self._seconds_left = 0.0
-        self._last_seen = self._next_extra = self._next_log = -math.inf
-        self._ended = asyncio.Event()
-        self._timer: asyncio.TimerHandle | None = None
+    def admit(self, member: Member, claimed: list[Delivery]) -> list[Delivery]:
+        """Keep the messages that must wait for their turn, and return the others."""
+        crashed = [one for one in filter(attrgetter("past"), claimed) if one.crashes and not one.is_exhausted]
+        if not crashed:
+            return claimed
+        self._line |= {one: member for one in crashed if one.is_suspect}
+        at_risk = [one for one in crashed if _is_at_risk(one)]
+        if any(one is not None and one.is_suspect for one in (self._current, *self._line)):
+            self._line |= dict.fromkeys(at_risk, member)
+        else:
+            self._at_risk = [*filter(_is_in_work, self._at_risk), *at_risk]
+        for one in crashed:
+            one.held_since = one.source.now()
+        return [one for one in claimed if one not in self._line]
 
-    # -- for the claim loops ------------------------------------------------------------------------------
+    def return_all(self, member: Member) -> None:
+        """Unclaim the waiting messages of a subscription."""
+        member.work.settler.unclaim([one for one, owner in self._line.items() if owner is member])
+        self.notify()
 
-    def allowed(self, consumer: Consumer, count: int) -> int:
-        """Return how many of the messages that a consumer has room for it may claim."""
-        if self.holder is None:
-            return count
-        if self.holder is not consumer or not self._is_free:
-            return 0
-        if not count:
-            self.release(consumer)
-        # More suspects probably follow. A larger claim would have to return them again and again.
-        return min(count, 1)
+    def waits_for(self, settled: list[Delivery]) -> bool:
+        """Return whether the next suspect waits for one of these settlements."""
+        return self._current is not None and self._current in settled
 
-    async def admit(self, consumer: Consumer, claimed: list[Delivery]) -> list[Delivery]:
-        """Find the suspects among claimed messages. Return the messages that may go to the slots."""
-        suspects = await self._find(consumer, claimed)
-        if self.holder not in (None, consumer) or (self.holder is consumer and not self._is_free):
-            return []
-        if suspects:
-            if time.monotonic() - self._last_seen > QUIET_SECONDS and self._is_free:
-                self._seconds_left = random.uniform(MIN_HOLD, MAX_HOLD)
-                # It is no warning, because a retry by a worker from before version 4.1 of the tables looks the same.
-                log.info(
-                    "%s: the previous attempt of %s left no outcome, as in a crash; such messages run one at a time",
-                    consumer.name, suspects[0], extra=suspects[0].log_fields,
-                )  # fmt: skip
-            self._last_seen = time.monotonic()
-            if self._is_free and (first := next(filter(self._may_hold, suspects), None)):
-                self._hold(consumer, first)
-                return [first]
-        self.release(consumer)
-        if self._suspect is not None and self._suspect.trial and not all(one.is_suspect for one in claimed):
-            # It is no longer alone.
-            await self._trials.end(self._suspect)
-        return claimed if self.holder is None else []
+    def notify(self) -> None:
+        """Continue, because a claim loop has had an answer."""
+        self._changed.set()
+        if self._line and (self._task is None or self._task.done()):
+            self._task = asyncio.Task(self._run(), name="rqfast: suspects")
 
-    async def _find(self, consumer: Consumer, claimed: list[Delivery]) -> list[Delivery]:
-        """Mark and return the messages whose previous attempt was interrupted, unless they have had their trial."""
-        source, failures, limit = consumer.source, consumer.settler.failures, consumer.subscription.max_attempts
-        unknown = []
-        for one in claimed:
-            if source.may_be_interrupted(one.message) or one.message.attempts > 1:
-                one.needs_slot = True
-                # If a worker of an earlier release gets a message after its last attempt, it is a dead letter.
-                one.goes_first = one.goes_first or _is_last(one)
-                is_known = one.message.attempts > 1 and failures.was_retried_here(one.message) and not _is_extra(one)
-                if source.may_be_interrupted(one.message) and limit != 1 and not is_known:
-                    unknown.append(one)
-        if not unknown:
-            return unknown
-        with suppress(RqfastError):  # Then all of them are suspects.
-            interrupted = await source.interrupted([one.message for one in unknown])
-            unknown = [one for one in unknown if one.message.seq in interrupted]
-        await self._trials.find_crashed([one for one in unknown if _is_extra(one)])
-        suspects = [one for one in unknown if not one.trial]
-        for one in suspects:
-            one.is_suspect = True
-        return suspects
+    def close(self) -> None:
+        self._line.clear()
+        if self._task is not None:
+            self._task.cancel()
 
-    def _may_hold(self, suspect: Delivery) -> bool:
-        now = time.monotonic()
-        held = 0.0 if self.holder is None else now - self._held_since
-        if held < self._seconds_left:
-            return True
-        return _is_extra(suspect) and now >= self._next_extra and held < EXTRA_SECONDS
-
-    def _hold(self, consumer: Consumer, suspect: Delivery) -> None:
-        self._suspect, self._since = suspect, time.monotonic()
-        if self.holder is None:
-            self.holder, self._held_since = consumer, self._since
-            for one in self.consumers:
-                one.held.return_all()
-                one.notify()
-        self._release_in(2 * MAX_SECONDS if _is_extra(suspect) else self._held_since + self._seconds_left - self._since)
-
-    def _release_in(self, seconds: float) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        assert self.holder is not None
-        self._timer = self.holder.loop.call_later(seconds, self.release, self.holder)
-
-    def release(self, consumer: Consumer) -> None:
-        """Let all consumers claim again, if this one holds their claims."""
-        if self.holder is not consumer or self._timer is None:
-            return
-        self._timer.cancel()
-        now = time.monotonic()
-        self._seconds_left -= now - self._held_since
-        if self._seconds_left <= 0 and now - self._held_since >= EXTRA_SECONDS:
-            self._next_extra = now + EXTRA_SECONDS
-        self.holder = self._timer = None
-        for one in self.consumers:
-            one.notify()
-
-    @property
-    def _is_free(self) -> bool:
-        suspect = self._suspect
-        return suspect is None or suspect.outcome is not None or not _may_crash(suspect, MAX_SECONDS)
-
-    # -- for the slots ------------------------------------------------------------------------------------
-
-    @asynccontextmanager
-    async def alone(self, consumer: Consumer, suspect: Delivery) -> AsyncIterator[bool]:
-        """Wait until a suspect may run. Yield False if it went back to the queue instead."""
+    async def _run(self) -> None:
         try:
-            if suspect is self._suspect:
-                await self._prepare(consumer, suspect)
-            elif suspect.is_suspect and not await self._take_turn(suspect):
-                delay = random.uniform(MIN_HOLD / 4, MAX_HOLD) if self.holder is None else 0.0
-                consumer.parked_until = max(consumer.parked_until, time.monotonic() + delay + SLOW_SECONDS)
-                consumer.settler.unclaim([suspect], delay)
-            if not consumer.is_serving:
-                consumer.settler.unclaim([suspect])
-            yield suspect.state is State.CLAIMED and consumer.held.may_start(suspect)
+            while self._line:
+                await self._take_turn(self._first())
+        except Exception as error:
+            self._on_fatal(error)
         finally:
-            self._trials.end_soon(suspect, consumer.settler)
-            self._last_seen = time.monotonic()
-            self._ended.set()
-            self._ended = asyncio.Event()
+            self._current = None
+            self._block(())
 
-    async def _prepare(self, consumer: Consumer, suspect: Delivery) -> None:
-        """Wait until a crash would not count for other messages. The suspect's lease is extended meanwhile."""
-        patience = MAX_SECONDS if _is_extra(suspect) else MAX_WAIT
-        if _is_extra(suspect) and time.monotonic() >= self._next_log:
-            self._next_log = time.monotonic() + LOG_INTERVAL
-            log.warning(
-                "%s: the last attempt of %s was interrupted, perhaps by another message; it gets one more, and this "
-                "worker starts nothing else until that has ended", consumer.name, suspect, extra=suspect.log_fields,
-            )  # fmt: skip
-        while self.holder is consumer and consumer.is_serving and self._are_others_busy(patience):  # noqa: ASYNC110
-            await asyncio.sleep(CHECK_INTERVAL)
-        if suspect.message.remaining() < consumer.visibility * 0.9:
-            # Its handler gets a whole lease, like any other.
-            with suppress(RqfastError):
-                await suspect.extend(consumer.visibility)
-        self._since = time.monotonic()
-        if self.holder is consumer and _is_extra(suspect):
-            self._release_in(MAX_SECONDS)
-        is_alone = self.holder is consumer and not self._are_others_busy(MAX_SECONDS)
-        if is_alone and consumer.is_serving and _is_last(suspect):
-            await self._trials.begin(suspect)
-            if self.holder is not consumer:
-                await self._trials.end(suspect)
+    def _first(self) -> Delivery:
+        return min(self._line, key=attrgetter("crashes"))
 
-    def _are_others_busy(self, patience: float) -> bool:
-        if any(one.is_claiming or not one.settler.is_idle for one in self.consumers):
-            return True
-        others = (one for consumer in self.consumers for one in consumer.active.copy() if one is not self._suspect)
-        return any(_may_crash(one, patience) for one in others)
+    async def _take_turn(self, delivery: Delivery) -> None:
+        member = self._line[delivery]
+        if not _is_in_work(delivery) or member.work.held.is_outdated(delivery):
+            self._line.pop(delivery).work.settler.unclaim([delivery])
+            return
+        if delivery.is_suspect and _is_at_risk(delivery):
+            self._log(delivery, "this is its last chance, so the worker handles nothing else meanwhile")
+            await self._empty_the_worker(delivery)
+        else:
+            self._block(())
+            self._log(delivery, "such messages run one at a time")
+            if delivery.subscription.max_attempts is None:
+                # It may crash forever, so the leases of other suspects get time to end.
+                pause = min(delivery.crashes - SUSPECT_CRASHES, member.work.visibility)
+                if await self._until(lambda: self._first() is not delivery, pause):
+                    return
+            await self._until(lambda: not any(map(_is_in_work, self._at_risk)))
+        del self._line[delivery]
+        self._current = delivery
+        if delivery.state is not State.FINISHED:
+            member.work.held.add_first(delivery)
+            member.fill()
+            member.work.notify()
+        if not await self._until(lambda: not _is_in_work(delivery), HANG_SECONDS):
+            self._block(())
+            await self._until(lambda: not _is_in_work(delivery))
 
-    async def _take_turn(self, suspect: Delivery) -> bool:
-        """Wait while a quick suspect runs. Return whether this one may run next to other messages."""
-        while not self._is_free and self.holder is None:
-            left = self._since + SLOW_SECONDS - time.monotonic()
-            if left <= 0:
+    async def _empty_the_worker(self, suspect: Delivery) -> None:
+        """Wait until no other message is in work. Quick subscriptions continue for as long as slow ones need."""
+        slow: list[Member] = []
+
+        def running(members: list[Member]) -> list[Member]:
+            return [
+                one for one in members if _is_in_work(suspect) and any(map(self._is_running, one.work.active.copy()))
+            ]
+
+        def is_empty() -> bool:
+            is_quiet = all(one.work.settler.is_idle and not one.work.is_claiming for one in self.members)
+            return is_quiet and not running(self.members)
+
+        self._block(self.members)
+        while not await self._until(is_empty, SLOW_SECONDS):
+            if found := running(self.members):
+                slow.extend(found)
+                self._block(slow)
+                await self._until(lambda: not running(slow))
+                self._block(self.members)
+
+    def _is_running(self, delivery: Delivery) -> bool:
+        """Return whether a message of a blocked subscription has a slot, and its handler is not known to hang."""
+        is_in_slot = delivery.outcome is None and delivery not in self._line
+        return is_in_slot and _is_in_work(delivery) and delivery.seconds_since_start < HANG_SECONDS
+
+    def _block(self, members: Collection[Member]) -> None:
+        """Let only the other subscriptions start messages."""
+        for one in self.members:
+            one.work.set_blocked(one in members)
+
+    async def _until(self, condition: Callable[[], bool], seconds: float = math.inf) -> bool:
+        """Wait for a condition, and return whether it has come true in time."""
+        end = time.monotonic() + seconds
+        while not condition():
+            if (left := end - time.monotonic()) <= 0:
                 return False
+            if self._line:
+                self.members[0].work.held.read_limits()
+            self._changed.clear()
             with suppress(TimeoutError):
-                async with asyncio.timeout(left):
-                    await self._ended.wait()
-        if self.holder is not None or _is_extra(suspect):
-            return False
-        self._suspect, self._since = suspect, time.monotonic()
+                async with asyncio.timeout(min(left, SLOW_SECONDS)):
+                    await self._changed.wait()
         return True
 
+    def _log(self, delivery: Delivery, consequence: str) -> None:
+        if time.monotonic() >= self._next_log:
+            self._next_log = time.monotonic() + LOG_INTERVAL
+            log.warning(
+                "%s: %s was interrupted %d times, and may crash its process; %s",
+                delivery.subscription.name, delivery, delivery.crashes, consequence, extra=delivery.log_fields,
+            )  # fmt: skip
 
-def _is_last(delivery: Delivery) -> bool:
-    return delivery.message.attempts >= (delivery.subscription.max_attempts or math.inf)
+
+def _is_at_risk(delivery: Delivery) -> bool:
+    return delivery.crashes == delivery.subscription.max_attempts
 
 
-def _is_extra(delivery: Delivery) -> bool:
-    return delivery.message.attempts > (delivery.subscription.max_attempts or math.inf)
-
-
-def _may_crash(delivery: Delivery, patience: float) -> bool:
-    """Return whether a message is in work, and its handler is not known to hang."""
-    is_given_up = delivery.state is State.FINISHED or delivery.is_overdue or delivery.lease_lost
-    return not is_given_up and delivery.seconds_since_start < patience
+def _is_in_work(delivery: Delivery) -> bool:
+    return not (delivery.state is State.FINISHED or delivery.is_overdue or delivery.lease_lost)

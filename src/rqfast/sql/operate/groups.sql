@@ -65,3 +65,20 @@ ORDER BY page.key,page.id
 -- parameters: group
 -- Check that the group before the page exists.
 SELECT count(*) FROM {groups} INDEXED BY {g_key} WHERE group_id={unwrap(:group)}
+
+-- fragment: left_in
+-- parameters: now, min_priority, bounds
+-- The messages of the groups for which {x} is true, by the state of their group.
+{with_reached(1)}, {listed}
+SELECT iif(state='delayed' AND due<={look_at},'limited',state),sum(depth)
+FROM (SELECT {state_of} AS state,due,depth FROM listed WHERE {x} AND priority>=:min_priority)
+GROUP BY 1
+
+-- name: groups_left_list
+-- parameters: now, min_priority, bounds
+-- What a burst has left. Here, :bounds is a list of groups.
+{left_in(group_id IN (SELECT value FROM json_each(:bounds)))}
+
+-- name: groups_left_prefix
+-- parameters: now, min_priority, bounds
+{left_in(group_id>=:bounds->>{bounds.first} AND group_id<:bounds->>{bounds.end})}

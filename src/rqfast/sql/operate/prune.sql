@@ -6,7 +6,7 @@
 -- parameters: now
 
 -- operation: prune
-prune_dedup, prune_history, prune_imports, prune_trials, prune_workers
+prune_dedup, prune_history, prune_imports, prune_trials, prune_crashed, prune_workers
 
 -- fragment: PRUNE_STEP
 2000
@@ -26,6 +26,10 @@ DELETE FROM {history} WHERE seq IN (SELECT h.seq {old_history} ORDER BY h.done_a
 -- name: prune_trials
 -- A row stays if an operator removes its message after the crash. Forget it after 30 days.
 DELETE FROM {trials} INDEXED BY {t_at} WHERE at<{look_at}-2592000
+
+-- name: prune_crashed
+-- The same if another program removes a row of a user table.
+DELETE FROM {crashed} INDEXED BY {c_at} WHERE at<{look_at}-2592000
 
 -- fragment: day_ago
 {look_at}-86400

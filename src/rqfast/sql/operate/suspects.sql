@@ -1,23 +1,61 @@
--- What workers read and write to find the message that crashes a process (worker/suspects.py).
+-- What workers read and write to count the crashes of a message (worker/crashes.py).
 --
--- A process that dies writes nothing. So the record is made the other way round: each attempt that ends in time saves
--- its number in `retried`, or removes the message. Whatever resets `attempts` also resets `retried`.
+-- A process that dies writes nothing. So the record is made the other way round. Each attempt that ends with a counted
+-- retry saves its number in `retried`, and any other one was interrupted. From its first interruption on, a message
+-- also saves each attempt that reaches a slot in `started`. settle_apply clears that.
+--
+-- The writes here are sent like statements of a user, so their parameter is a plain ?.
 
--- name: interrupted
+-- fragment: is_untouched
+-- True for a message that no handler has returned to the queue. It may only have waited in a process that died.
+retried IS NULL AND error IS NULL
+
+-- fragment: has_start
+-- True if the last saved start of a message has had no outcome. Older workers set `retried`, but leave `started`.
+ifnull(started=0 OR started>ifnull(retried,0),0)
+
+-- name: pasts
 -- parameters: seqs
--- Those of these claimed messages whose previous attempt ended without an outcome.
-SELECT j.value FROM json_each(:seqs) j
-WHERE (SELECT ifnull(m.retried,0)<>m.attempts-1 FROM {messages} m WHERE m.seq=j.value)  -- A join could scan the table.
+-- For each of these claimed messages: its failures, its crashes, has_start, when it expires, and whether a worker of
+-- 0.2.0 has crashed in its last chance.
+SELECT j.value,(
+    SELECT json_array(
+        ifnull(retried,0)-ifnull(forgiven,0)
+        ,max(
+            ifnull(crashes+(started>ifnull(retried,0) AND started<attempts),ifnull(crashes,0))
+            ,ifnull(retried,0)-ifnull(forgiven,0)<attempts-1  -- The first interruption always counts.
+        )
+        ,{has_start}
+        ,iif({is_untouched} AND NOT EXISTS(SELECT 1 FROM {steps} WHERE seq=j.value),expires*(expires<>{OVERDUE}),NULL)
+        ,EXISTS(SELECT 1 FROM {trials} WHERE attempt='attempt '||(attempts-1)||' of /'||j.value)
+    )
+    FROM {messages} WHERE seq=j.value  -- A join could scan the table.
+)
+FROM json_each(:seqs) j
 
--- name: trial_begin
--- Note that an attempt runs alone. The writes here are sent like statements of a user, so their parameter is a plain ?.
-INSERT OR REPLACE INTO {trials}(attempt,at) VALUES(?,{t})
+-- row: start
+seq, token, crashes
 
--- name: trial_end
--- The attempt has ended, or other messages run next to it.
-DELETE FROM {trials} WHERE attempt=?
+-- name: starts_save
+-- Note that handlers get these messages, which then no longer expire. The INSERT always conflicts, as in claim_heads.
+INSERT INTO {messages}(seq,group_id,event,crashes)
+SELECT value->>{start.seq},'','',value->>{start.crashes} FROM json_each(?)
+WHERE (SELECT locked_by FROM {messages} WHERE seq=value->>{start.seq})=value->>{start.token}
+ON CONFLICT(seq) DO UPDATE SET started=attempts, crashes=excluded.crashes, expires=NULL
 
--- name: trials_found
--- parameters: attempts
--- Those of these interrupted attempts that ran alone.
-SELECT j.value FROM json_each(:attempts) j WHERE (SELECT 1 FROM {trials} k WHERE k.attempt=j.value)
+-- row: row_past
+name, failures, crashes, state
+
+-- name: row_pasts
+-- parameters: names
+-- What is stored about these rows of user tables, or NULL.
+SELECT j.value,(SELECT json_array(failures,crashes,state) FROM {crashed} WHERE name=j.value) FROM json_each(:names) j
+
+-- name: row_pasts_save
+REPLACE INTO {crashed}(name,failures,crashes,state,at)
+SELECT value->>{row_past.name},value->>{row_past.failures},value->>{row_past.crashes},value->>{row_past.state},{t}
+FROM json_each(?)
+
+-- name: row_past_delete
+-- The same transaction finishes the row.
+DELETE FROM {crashed} WHERE name={unwrap(?)}

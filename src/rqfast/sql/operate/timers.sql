@@ -97,8 +97,10 @@ SELECT {fields(e.)},0,e.due
 DELETE FROM {messages} INDEXED BY {m_expires} WHERE {expired_rows(e.attempts=0)}
 
 -- name: expire_never
--- Messages that were claimed in time do not expire, unless they come back unused (queue/expiry.sql).
-UPDATE {messages} INDEXED BY {m_expires} SET expires=iif(attempts=1 AND locked_by<>{PARKED},{OVERDUE},NULL)
+-- Messages that were claimed in time do not expire, unless they come back unused, or their process dies
+-- before a handler gets them (queue/expiry.sql).
+UPDATE {messages} INDEXED BY {m_expires}
+SET expires=iif({is_untouched} AND locked_by IS NOT {PARKED},{OVERDUE},NULL)
 WHERE {expired_rows(e.attempts>0)}
 
 -- name: timer_missed

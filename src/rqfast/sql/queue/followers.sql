@@ -40,7 +40,11 @@ FROM {served} WHERE {just_stamped} AND id IS NOT NULL
 
 -- fragment: needs_lease
 -- True for a message that calls can change while it waits, or that has been claimed before.
-attempts OR coalesce("key",expires,locked_by) IS NOT NULL OR instr(headers,'"schedule"')
+attempts OR coalesce("key",expires,locked_by) NOTNULL OR instr(headers,'"schedule"')
+
+-- fragment: comes_alone
+-- True for a message that a worker may not start at once: after two crashes, or if it may have expired after one.
+(crashes+(started NOTNULL)>1 OR expires AND retried ISNULL)
 
 -- fragment: per_run
 -- The share of each run in {x}.
@@ -50,15 +54,15 @@ attempts OR coalesce("key",expires,locked_by) IS NOT NULL OR instr(headers,'"sch
 -- parameters: token, depth, is_workers, count, bytes
 -- short: is_fresh=o is_special=p size=z total_size=y
 -- List the followers. The runs share :count messages and :bytes. A run ends before a message that is not due, and skips
--- expired ones. A worker handles a message alone if it was claimed before, because it may have crashed a process.
-UPDATE {followers} INDEXED BY {f_token} SET (needs_leases,seqs)=(
+-- expired ones.
+UPDATE {followers} AS f INDEXED BY {f_token} SET (needs_leases,seqs)=(
     SELECT max(is_special),json_group_array(seq) FILTER(WHERE seq<>head) FROM (
-        SELECT seq,{not_expired(t)} is_fresh,{needs_lease} is_special,length(CAST(event AS BLOB)) size
-            ,sum(iif(due>t OR attempts*:is_workers,{NEVER},length(CAST(event AS BLOB))))
+        SELECT seq,{not_expired(t)} is_fresh,{needs_lease} is_special,size
+            ,sum(iif(due>t OR attempts*:is_workers*{comes_alone},{NEVER},size))
                 OVER (ORDER BY rank,due,seq ROWS UNBOUNDED PRECEDING) total_size
-        FROM (SELECT *,{t} t FROM {messages} INDEXED BY {m_head})
+        FROM (SELECT *,{t} t,length(CAST(event AS BLOB)) size FROM {messages} INDEXED BY {m_head})
         -- Without likely(), SQLite may sort the whole group if the statistics show one message in each.
-        WHERE likely(group_id={followers}.group_id)
+        WHERE likely(group_id=f.group_id)
         ORDER BY rank,due,seq LIMIT min(:depth,{per_run(:count)})
     )
     WHERE is_fresh AND total_size-size<{per_run(:bytes)}

@@ -52,12 +52,15 @@ ON CONFLICT(seq) DO UPDATE SET
     headers=iif({replaces},NEW.headers,headers),
     attempts=iif({replaces},0,attempts),
     retried=iif({replaces},NULL,retried),
+    forgiven=iif({replaces},NULL,forgiven),
+    started=iif({replaces},NULL,started),
+    crashes=iif({replaces},NULL,crashes),
     error=iif({replaces},NULL,error),
     -- The lifetime begins when both messages are due and the group is not parked.
     -- A skip never shortens the time. NULL is "never", and max() returns it if any argument is NULL.
     expires=max(
         max(due,NEW.due,iif(locked_by={PARKED},lock_expiry,0))+NEW.lifetime
-        ,iif({replaces},0,expires)
+        ,iif({replaces} OR expires={OVERDUE},0,expires)
     )
 
 -- fragment: replaces

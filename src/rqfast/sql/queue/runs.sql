@@ -111,7 +111,7 @@ FROM (
 ) returned
 CROSS JOIN {messages} m INDEXED BY {m_lock}
 WHERE unlikely(m.group_id=its_group) AND m.locked_by=token AND (m.rank,m.due,m.seq)>(its_rank,its_due,its_seq)
-ON CONFLICT(seq) DO UPDATE SET locked_by=NULL, lock_expiry=0, attempts=attempts-1
+ON CONFLICT(seq) DO UPDATE SET locked_by=NULL, lock_expiry=0, attempts=attempts-1, started=nullif(started,attempts)
 WHERE locked_by IS NOT NULL  -- A message comes twice if two messages before it are returned.
 
 -- name: run_extend

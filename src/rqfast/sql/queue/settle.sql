@@ -85,7 +85,7 @@ DELETE FROM {messages} {locked_in(SELECT value->>{lease.group} FROM json_each(:r
 
 -- name: settle_apply
 -- parameters: rows, lane, lowest_seq, highest_seq
--- short: settlement=c message_seq=s action=o seconds=a failure=e uncounted=n
+-- short: settlement=c message_seq=s action=o seconds=a failure=e uncounted=n unused=u
 -- Apply the settlements that leave their message in the queue. settle_verdict has checked their tokens.
 --   NACK     frees it at its place.
 --   PARK     keeps its place, and blocks the group for some seconds. This is a nack with a delay.
@@ -94,12 +94,15 @@ DELETE FROM {messages} {locked_in(SELECT value->>{lease.group} FROM json_each(:r
 --   UNCLAIM  frees it at its place, and does not count the attempt. Nobody has handled it, so it can still expire.
 UPDATE {messages} SET
     -- PARK is the action, and PARKED is what such a message has instead of a token.
-    locked_by=CASE action WHEN {PARK} THEN {PARKED} WHEN {EXTEND} THEN {messages}.locked_by END,  -- NULL frees it.
-    error=coalesce(failure,error),
+    locked_by=CASE action WHEN {PARK} THEN {PARKED} WHEN {EXTEND} THEN locked_by END,  -- NULL frees it.
+    error=ifnull(failure,error),
     -- The last attempt that ended with a counted retry. It tells a failure from a crash. Here and below, a column on
     -- the right has its old value.
-    retried=iif(action IN ({EXTEND},{UNCLAIM}) OR uncounted IS NOT NULL,retried,attempts),
-    lock_expiry=CASE WHEN action IN ({PARK},{EXTEND}) THEN {t}+seconds ELSE 0 END,
+    retried=iif(action IN ({EXTEND},{UNCLAIM}) OR uncounted,retried,attempts),
+    forgiven=iif(action IN ({EXTEND},{UNCLAIM}) OR uncounted,forgiven,ifnull(forgiven,0)+attempts-1-ifnull(retried,0)),
+    -- Only an outcome clears a suspect (operate/suspects.sql).
+    started=CASE WHEN action={EXTEND} THEN started WHEN action={UNCLAIM} OR unused THEN started*(started<attempts) END,
+    lock_expiry=iif(action IN ({PARK},{EXTEND}),{t}+seconds,0),
     due=CASE action WHEN {DEFER} THEN {t}+seconds ELSE due END,
     attempts=attempts-(action={UNCLAIM} OR uncounted IS NOT NULL),  -- The claim has added 1.
     expires=iif(uncounted,NULL,expires)  -- It was claimed in time, so it must not expire when attempts is 0 again.
@@ -108,17 +111,18 @@ FROM (
         j.value->>{settle.seq} AS message_seq,
         j.value->>{settle.op} AS action,
         -- The argument is a list, or only the seconds. Then failure and uncounted are NULL.
-        coalesce(j.value->{settle.argument}->>{retry.seconds},j.value->>{settle.argument}) AS seconds,
+        ifnull(j.value->{settle.argument}->>{retry.seconds},j.value->>{settle.argument}) AS seconds,
         j.value->{settle.argument}->>{retry.error} AS failure,
+        j.value->{settle.argument}->>{retry.turn} AS unused,
         j.value->{settle.argument}->>{retry.uncounted} AS uncounted  -- 1 for count=False, else NULL. Never 0.
     FROM json_each(:rows) j
     WHERE j.value->>{settle.op}<>{DEAD} AND j.key NOT IN {lost_others}
     ORDER BY j.key LIMIT 1000000  -- LIMIT materializes the list, so each message is looked up by its seq.
 ) settlement
-WHERE {messages}.seq=settlement.message_seq
+WHERE seq=message_seq
     -- The core takes this range from the rows. It only excludes a row if a hub's client has declared a wrong range.
     -- Never put these bounds on the table's seq. With old statistics, SQLite would read all messages between them.
-    AND settlement.message_seq BETWEEN :lowest_seq AND :highest_seq
+    AND message_seq BETWEEN :lowest_seq AND :highest_seq
 
 -- fragment: unused_turn
 -- The turn of the claim if row j returns its message unseen, with or without a delay. Else 0 or NULL.

@@ -1,0 +1,200 @@
+"""What happens when the call of a batch raises an exception, with and without `run=`."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from rqfast import Ack, Context, Dead, Drop, Exponential, Retry, RetryAfter
+from tests.subscriptions.crashing import capped
+from tests.subscriptions.place import run, until
+from tests.subscriptions.table import Table
+from tests.subscriptions.test_run_batches import fill, insert, make_table
+from tests.subscriptions.test_step_constructs import kit
+from tests.subscriptions.test_suspects import burst
+
+each_form = pytest.mark.parametrize("depth", [None, 500], ids=["batch", "batch and run"])
+
+
+class Target:
+    """A handler that fails while the target is down, and for bad numbers."""
+
+    def __init__(self, is_down=False, bad=()):
+        self.is_down, self.bad, self.calls = is_down, set(bad), []
+
+    async def __call__(self, numbers: list[int]):
+        self.calls.append(numbers)
+        if self.is_down or self.bad & set(numbers):
+            raise ConnectionError
+
+    def take_sizes(self):
+        calls, self.calls = self.calls, []
+        return list(map(len, calls))
+
+
+def publish(test, count, groups):
+    test.transport.pause()
+    test.transport.publish_many([(f"g{n % groups}", n) for n in range(count)])
+    test.transport.resume()
+    test.idle()
+
+
+@each_form
+@pytest.mark.parametrize("options", [{}, {"decode": json.loads}], ids=["default", "own decoder"])
+def test_every_call_gets_the_published_events(embedded_place, depth, options):
+    worker, amounts = embedded_place.worker(**options), set()
+
+    @worker.subscriber(batch=16, run=depth, **capped(2))
+    async def store(rows: list):
+        for row in rows:
+            row["amount"] *= 100
+            amounts.add(row["amount"])
+        assert all(row["number"] != 11 for row in rows)
+
+    async def scenario():
+        async with embedded_place.connect() as queue:
+            await queue.publish_many((f"g{n}", {"number": n, "amount": 5}) for n in range(16))
+        return await worker.serve(burst=True)
+
+    assert run(scenario()).acked == 15 and amounts == {500}
+
+
+@each_form
+@pytest.mark.parametrize("outcome", [Dead("no"), Drop(), Retry(), None], ids=str)
+@pytest.mark.parametrize("bad", [{5}, set(range(8)), set(range(0, 32, 2)), set(range(32))], ids=len)
+def test_only_a_message_that_has_failed_alone_is_given_up(depth, outcome, bad):
+    target = Target(bad=bad)
+    with kit(target, batch=32, run=depth, on_error=lambda *_: outcome, **capped(3)) as test:
+        publish(test, 32, 32)
+        assert (test.counts.acked, test.counts.dead + test.counts.dropped) == (32 - len(bad), len(bad))
+    assert all([number] in target.calls for number in bad)
+
+
+@each_form
+def test_the_same_if_the_database_refuses_the_statements(place, depth):
+    table = make_table(place)
+
+    def store(numbers: list[int]):
+        return insert(table, [-1 if number == 5 else number for number in numbers])
+
+    async def scenario():
+        await fill(place, 16, 16)
+        return await burst(place, store, batch=16, run=depth, backoff=600, on_error=lambda *_: Dead("no"), **capped(5))
+
+    assert run(scenario()).dead == 1
+    assert place.sql(f"SELECT n FROM {table} ORDER BY n") == [(n,) for n in range(16) if n != 5]
+
+
+@pytest.mark.parametrize("roles", [{}, {"fifo_group": None, "group": "target"}], ids=["in order", "independent"])
+def test_the_same_for_rows_of_a_table(embedded_place, roles):
+    table = Table("embedded", embedded_place.database)
+    table.make()
+    for number in range(16):
+        table.add("g" if roles else f"g{number}", payload=str(number))
+    options = {"batch": 16, "max_attempts": 3, "dead_letter": "dead"}
+    assert run(burst(embedded_place, Target(bad={5}), table.box(**roles), **options)).acked == 15
+    assert table.rows("target,payload") == [("dead", "5")]
+
+
+def test_one_attempt_is_one_call():
+    target = Target(bad={5})
+    with kit(target, batch=16, **capped(1)) as test:
+        publish(test, 16, 16)
+        assert (test.counts.dead, target.take_sizes()) == (16, [16])
+
+
+def test_without_runs_the_first_failures_retry_the_whole_batch():
+    target = Target(bad={0})
+    with kit(target, batch=16, backoff=10, **capped(5)) as test:
+        publish(test, 16, 16)
+        test.advance(11)
+        assert target.take_sizes() == [16, 16]
+        test.advance(11)
+        assert target.take_sizes() == [16, 8, 4, 2, 1, 1, 2, 4, 8] and test.counts.acked == 15
+
+
+@pytest.mark.parametrize(("depth", "groups"), [(None, 100), (100, 100), (100, 1), (100, 4)])
+@pytest.mark.parametrize("outcome", [Retry(60), Retry(60, count=False), RetryAfter(60)], ids=str)
+def test_a_retry_of_on_error_holds_for_the_whole_batch(depth, groups, outcome):
+    target = Target(is_down=True)
+    with kit(target, batch=100, run=depth, on_error=lambda *_: outcome, **capped(8)) as test:
+        publish(test, 100, groups)
+        test.advance(250)
+        # The size of a claim of runs adapts, so a batch can come in two claims.
+        sizes = target.take_sizes()
+        assert len(sizes) <= 5 * (2 if depth else 1) and sizes[0] == 100
+        target.is_down = False
+        test.advance(60)
+        assert test.counts.acked == 100
+
+
+def test_on_error_cannot_keep_a_batch_behind_one_message_forever():
+    with kit(Target(bad={5}), batch=16, on_error=lambda *_: Retry(1)) as test:
+        publish(test, 16, 16)
+        test.advance(12)
+        assert test.counts.acked == 15
+
+
+@each_form
+def test_a_target_that_is_down_gets_few_calls_and_then_a_full_batch(embedded_place, depth):
+    target, place = Target(is_down=True), embedded_place
+    options = {"batch": 500, "run": depth, "backoff": Exponential(first=600, most=6000), **capped(9)}
+
+    async def scenario():
+        await fill(place, 500, 500)
+        async with place.connect() as queue:
+            for _ in range(4):
+                assert (await burst(place, target, **options)).retried == 500 and len(target.take_sizes()) <= 14
+                assert len({one.until for one in await queue.groups(limit=500)}) == 1
+                await queue.release([f"g{n}" for n in range(500)])
+        target.is_down = False
+        await burst(place, target, **options)
+
+    run(scenario())
+    assert target.take_sizes() == [500]
+
+
+def test_a_database_that_refuses_everything_gets_few_calls(embedded_place):
+    table, sizes = make_table(embedded_place), []
+
+    def store(numbers: list[int]):
+        sizes.append(len(numbers))
+        return insert(table, [-1])
+
+    run(fill(embedded_place, 500, 500))
+    assert run(burst(embedded_place, store, batch=500, run=500, backoff=600)).retried == 500 and len(sizes) <= 14
+
+
+@each_form
+def test_the_outcome_of_a_call_is_saved_when_it_returns(place, depth):
+    worker, sent = place.worker(grace=0), []
+
+    @worker.subscriber(batch=16, run=depth, on_error=lambda *_: Dead("no"), **capped(5))
+    async def send(numbers: list[int]):
+        assert len(numbers) < 16
+        if sent:
+            await until(lambda: worker.counts.acked == 8, "the first half")
+            worker.stop()
+            await asyncio.Event().wait()
+        sent.extend(numbers)
+
+    async def scenario():
+        await fill(place, 16, 16)
+        await worker.serve()
+        async with place.connect() as queue:
+            return sorted((one.event, one.attempts) for one in await queue.claim_many(limit=16))
+
+    assert run(scenario()) == [(n, 1) for n in range(16) if n not in sent] and len(sent) == 8
+
+
+@each_form
+def test_a_wrong_value_in_a_list_affects_only_its_message(depth):
+    async def send(numbers: list[int], contexts: list[Context]):
+        return [Ack(), True, False, None] if contexts[0].attempt == 1 else None
+
+    with kit(send, batch=4, run=depth, **capped(5)) as test:
+        publish(test, 4, 4)
+        assert [one.payload for one in test.handled] == [0, 1, 2, 3, 2]
+        assert [(one.event, one.reason) for one in test.transport.dead_letters()] == [(1, "no outcome")]

@@ -1,0 +1,130 @@
+"""Values that are no outcome, a lack of memory, and the context variables of a failure."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import logging
+import subprocess
+import sys
+
+import pytest
+
+import rqfast
+from rqfast import Ack, Context, Drop, Retry
+from tests.subscriptions.crashing import capped
+from tests.subscriptions.place import run
+from tests.subscriptions.test_run_batches import fill
+from tests.subscriptions.test_step_constructs import kit
+from tests.subscriptions.test_suspects import burst
+
+
+@pytest.mark.parametrize("options", [{}, {"run": 5}, {"timeout": 60}], ids=str)
+@pytest.mark.parametrize(
+    ("value", "calls"),
+    [(True, 1), ({"status": "sent"}, 1), (0, 1), ([], 1), (Ack, 1), (False, 5), (Retry, 5), (OSError(), 5)],
+    ids=repr,
+)
+def test_finished_work_is_not_repeated_for_its_return_value(embedded_place, options, value, calls):
+    run(fill(embedded_place, 2, 1))
+    counts = run(burst(embedded_place, lambda event: value, **capped(5), **options))
+    assert (counts.claimed, counts.dead) == (2 * calls, 2)
+
+
+def test_a_value_is_treated_like_an_undecodable_message():
+    def handle(has_effects: bool, ctx: Context):
+        if has_effects:
+            ctx.publish(("mails", 1))
+        return True
+
+    with kit(handle, transactional=True, on_undecodable=Drop(), **capped(5)) as test:
+        test.publish("a", False)
+        test.publish("a", True)
+        [dead] = test.transport.dead_letters()
+        assert (test.counts.dropped, dead.event, dead.reason) == (1, True, "no outcome") and "got bool" in dead.error
+    with kit(handle, visibility=40) as test:
+        test.publish("a", False)
+        assert [(one.outcome, one.delay) for one in test.settled] == [("Retry", 40)]
+
+
+@pytest.mark.parametrize("batch", [None, 4])
+def test_a_decoder_without_memory_is_retried(batch):
+    is_full = True
+
+    def decode(text):
+        if is_full:
+            raise MemoryError
+        return text
+
+    def handle_list(events: list):
+        pass
+
+    with kit(handle_list if batch else print, batch=batch, decode=decode, on_undecodable=Drop(), **capped(2)) as test:
+        test.publish("a", 1)
+        is_full = False
+        test.advance(31)
+        assert [one.outcome for one in test.settled] == ["Retry", "Ack"]
+
+
+LITTLE_MEMORY = """
+import resource, sys, rqfast
+
+class Squeeze(rqfast.Hooks):
+    def claimed(self, event):
+        used = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
+        resource.setrlimit(resource.RLIMIT_AS, (used + (30 << 20), resource.RLIM_INFINITY))
+
+    def handled(self, event):
+        resource.setrlimit(resource.RLIMIT_AS, (resource.RLIM_INFINITY,) * 2)
+
+worker = rqfast.Worker(sys.argv[1], hooks=[Squeeze()])
+worker.subscriber(max_attempts=5, dead_letter=True)(lambda event: None)
+worker.run(burst=True)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="reads its size from /proc")
+def test_a_parser_without_memory_is_retried(tmp_path):
+    with rqfast.connect(tmp_path / "queue.db") as queue:
+        queue.publish("g", "x" * 15_000_000)
+        done = subprocess.run([sys.executable, "-c", LITTLE_MEMORY, tmp_path / "queue.db"], capture_output=True)
+        assert b"not enough memory to decode" in done.stderr
+        assert (queue.stats().retrying, queue.dead_letters()) == (1, [])
+
+
+@pytest.mark.parametrize("is_plain", [False, True])
+@pytest.mark.parametrize("how", ["raises", "returns False", "is refused"])
+@pytest.mark.parametrize("options", [{}, {"run": 5}, {"timeout": 60}, {"batch": 4}, {"batch": 4, "run": 4}], ids=str)
+def test_a_failure_is_reported_with_the_variables_of_its_handler(embedded_place, caplog, options, how, is_plain):
+    request, inherited, seen = contextvars.ContextVar("request", default=()), [], []
+
+    def work(contexts):
+        inherited.extend(request.get())
+        request.set([ctx.id for ctx in contexts])
+        assert how != "raises"
+        return how == "is refused" and Ack(with_statements=[["SELECT json('broken')"]])
+
+    def plain_list(events: list, contexts):
+        return work(contexts)
+
+    async def async_list(events: list, contexts):
+        return work(contexts)
+
+    async def async_one(event, ctx):
+        await asyncio.sleep(0)
+        return work([ctx])
+
+    def note_line(record):
+        if record.levelno == logging.ERROR:
+            seen.append(("log", record.seq in request.get()))
+        return True
+
+    def on_error(error, ctx):
+        seen.append(("on_error", ctx.id in request.get()))
+
+    handlers = (async_list, plain_list) if "batch" in options else (async_one, lambda event, ctx: work([ctx]))
+    run(fill(embedded_place, 8, 4))
+    with caplog.filtering(note_line):
+        run(burst(embedded_place, handlers[is_plain], backoff=600, on_error=on_error, concurrency=2, **options))
+    assert set(seen) == {("log", True), ("on_error", True)} and inherited == []
