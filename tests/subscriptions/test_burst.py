@@ -65,9 +65,9 @@ def test_it_waits_for_nothing_that_is_not_ready(place, caplog):
     run(scenario())
     assert sorted(seen) == ["rate", "retried"]
     assert [text for text in caplog.messages if "burst" in text] == [
-        "handle: the burst has left 5 messages: 1 in groups that another process has leased (if it has died, run again "
-        "when its leases have ended), 1 in groups that wait for a retry or a sleep, 1 not due yet, 1 held back by a "
-        "limit, 1 paused",
+        "handle: the burst has left 5 messages: 1 in groups that another process has leased (it handles them, or else "
+        "they are free when its leases end), 1 in groups that wait for a retry or a sleep, 1 not due yet, "
+        "1 held back by a limit, 1 paused",
         f"{place.queue}: the burst has left 1 message: 1 paused",
     ]
 

@@ -73,6 +73,16 @@ def test_only_a_message_that_has_failed_alone_is_given_up(depth, outcome, bad):
 
 
 @each_form
+def test_a_missing_outcome_ends_only_its_own_message(depth):
+    async def store(numbers: list[int]):
+        return [Ack() for number in numbers if number != 5]
+
+    with kit(store, batch=16, run=depth, **capped(3)) as test:
+        publish(test, 16, 16)
+        assert (test.counts.acked, [one.event for one in test.transport.dead_letters()]) == (15, [5])
+
+
+@each_form
 def test_the_same_if_the_database_refuses_the_statements(place, depth):
     table = make_table(place)
 

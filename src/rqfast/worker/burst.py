@@ -20,7 +20,7 @@ CHECK_INTERVAL = 0.02
 READY_SECONDS, READY_INTERVAL = 5.0, 0.25
 
 REASONS = {
-    "running": "in groups that another process has leased (if it has died, run again when its leases have ended)",
+    "running": "in groups that another process has leased (it handles them, or else they are free when its leases end)",
     "retrying": "in groups that wait for a retry or a sleep",
     "delayed": "not due yet",
     "limited": "held back by a limit",

@@ -244,8 +244,9 @@ class FailurePolicy:
         before = delivery.message.attempts - 1
         times = f"{before} time{'' if before == 1 else 's'}"
         outcome = Dead(f"delivered {times} before, and max_attempts is {limit}{NOT_TRIED_AGAIN}")
+        cause = f" after {delivery.crashes} crashes" if delivery.crashes > 1 else ""
         log.warning(
-            "%s: not handling %s, %s", self._name, delivery, self._describe(delivery, outcome),
+            "%s: not handling %s%s, %s", self._name, delivery, cause, self._describe(delivery, outcome),
             extra=delivery.log_fields,
         )  # fmt: skip
         return outcome

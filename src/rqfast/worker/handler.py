@@ -146,10 +146,12 @@ class HandlerRunner:
 
 def _per_message(values: Sequence[Any], count: int) -> CallResult:
     """Convert the list that a batch handler has returned to a result for each message."""
-    if len(values) != count:
-        text = f"a batch handler must return one outcome, or one for each of its {count} messages, got {len(values)}"
-        return NoOutcome(TypeError(text))
-    return [_result_of(one) for one in values]
+    results = [_result_of(one) for one in values]
+    if len(results) == count:
+        return results
+    text = f"a batch handler must return one outcome, or one for each of its {count} messages, got {len(values)}"
+    # Real outcomes show that it has skipped a message. A split finds that one.
+    return NoOutcome(TypeError(text)) if all(type(one) is NoOutcome for one in results) else TypeError(text)
 
 
 def _result_of(value: Any) -> BaseException:

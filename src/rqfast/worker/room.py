@@ -37,7 +37,7 @@ RUN_BATCH_LINGER = 0.016
 
 # With prefetch=, a message goes back after this part of `visibility`, because another worker may have time for it.
 MAX_WAIT_FRACTION = 1 / 3
-# Its place then stays empty for a multiple of `visibility`. The time is random, so that not all are filled at once.
+# The free places then stay empty for a multiple of `visibility`. It is random, so that not all are filled at once.
 MIN_EMPTY, MAX_EMPTY = 1.0, 4.0
 
 
@@ -115,15 +115,21 @@ class FixedRoom(Room):
         self._ahead = math.ceil(subscription.prefetch / (subscription.batch or subscription.run or 1)) * self._batch
         # Each pair has a monotonic time, and the number of places that stay empty until then.
         self._empty: list[tuple[float, int]] = []
+        self._was_late = False
 
     def _free(self, taken: int, calls: int) -> int:
         self._empty = [(until, count) for until, count in self._empty if until > time.monotonic()]
         room = self._base + max(0, self._ahead - sum(count for _, count in self._empty))
+        if self._was_late:
+            # With any free place, this request would take the same messages again.
+            surplus, self._was_late = max(0, room - max(self._base, taken)), False
+            self._empty.append((time.monotonic() + self._visibility * random.uniform(MIN_EMPTY, MAX_EMPTY), surplus))
+            room -= surplus
         # One half is claimed while the other one is handled.
         return min(room - taken, max(self._base, min(room // 2, MAX_MESSAGES)))
 
     def on_late(self, count: int) -> None:
-        self._empty.append((time.monotonic() + self._visibility * random.uniform(MIN_EMPTY, MAX_EMPTY), count))
+        self._was_late = True
 
 
 class AdaptiveRoom(Room):

@@ -46,13 +46,15 @@ class Work:
         """All messages between their claim and their settlement."""
         return self.settler.active
 
-    def may_start(self, is_suspect: bool = False) -> bool:
+    def may_start(self, passes_block: bool = False) -> bool:
         """Return whether the handler may get more messages. Any thread may call this."""
-        return not (self.held.is_closed or self.is_paused or (self.is_blocked and not is_suspect))
+        return not (self.held.is_closed or self.is_paused or (self.is_blocked and not passes_block))
 
     def is_callable(self, delivery: Delivery) -> bool:
         """Return whether a message that has waited in its slot may still go to the handler."""
-        return not self.held.is_late(delivery) and self.may_start(delivery.is_suspect)
+        # A saved start has ended its expiry, so a last chance waits for it as for a handler that runs.
+        has_saved_start = delivery.state is State.STARTING and not delivery.has_started
+        return not self.held.is_late(delivery) and self.may_start(delivery.is_suspect or has_saved_start)
 
     def may_call(self, delivery: Delivery) -> bool:
         """Like `is_callable`, but unclaim the message if it may not."""

@@ -71,7 +71,8 @@ def work(
     Running handlers can then finish within the worker's grace period. A second signal stops them at once.
 
     With --processes, a process that dies is restarted, and other processes get its messages at once. The delay grows if
-    it keeps dying. If start-up hooks fail three times in a row in every process, the command exits.
+    it keeps dying. If start-up hooks fail three times in a row in every process, the command exits. Rows of an Inbox
+    wait until their leases end.
     """
     log_to_stderr(log_level)
     if burst and reload:
