@@ -3,7 +3,7 @@
 
 cdef list _json_list(object text, Py_ssize_t length, str what):
     try:
-        found = _loads(text)
+        found = load_reply(text)
     except (ValueError, TypeError) as error:
         raise MalformedReply(f"{what}: {error}") from None
     if type(found) is not list or len(<list>found) != length:

@@ -6,13 +6,27 @@ def encode_program(list program not None):
     return _dumps(program)
 
 
+cpdef object load_reply(object text):
+    """Parse JSON that carries events as strings. A lack of memory must fail one event, and not the whole reply."""
+    try:
+        return _loads(text)
+    except ValueError as error:
+        if not str(error).startswith("Not enough memory"):
+            raise
+    # orjson reserves about twelve times the length, and `json` only what the values need.
+    try:
+        return json.loads(text)
+    except (MemoryError, RecursionError):
+        raise ValueError(f"not enough memory to parse {len(text)} bytes; give the process more memory") from None
+
+
 def decode_reply(bytes body not None):
     """Return (results, error): one result per statement, and the error text of the whole request or None.
 
     Raise `MalformedReply` if the body is not a valid reply.
     """
     try:
-        reply = _loads(body)
+        reply = load_reply(body)
     except ValueError as error:
         raise MalformedReply(f"not JSON: {error}") from None
     if type(reply) is not dict:

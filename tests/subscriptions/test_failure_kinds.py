@@ -128,3 +128,28 @@ def test_a_failure_is_reported_with_the_variables_of_its_handler(embedded_place,
     with caplog.filtering(note_line):
         run(burst(embedded_place, handlers[is_plain], backoff=600, on_error=on_error, concurrency=2, **options))
     assert set(seen) == {("log", True), ("on_error", True)} and inherited == []
+
+
+LITTLE_MEMORY_FOR_REPLIES = """
+import resource, sys, rqfast
+
+worker = rqfast.Worker(sys.argv[1], queue=sys.argv[2])
+
+@worker.subscriber(max_attempts=5, dead_letter=True)
+async def squeeze(event):
+    used = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
+    resource.setrlimit(resource.RLIMIT_AS, (used + (125 << 20), resource.RLIM_INFINITY))
+
+worker.run(burst=True)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="reads its size from /proc")
+def test_a_reply_that_needs_much_memory_is_no_outage(place):
+    with rqfast.connect(place.url, queue=place.queue) as queue:
+        queue.publish_many([("g", "small"), ("g", "x" * 12_000_000)])
+        command = [sys.executable, "-c", LITTLE_MEMORY_FOR_REPLIES, place.url, place.queue]
+        done = subprocess.run(command, capture_output=True, timeout=100)
+        assert b"not enough memory to decode" in done.stderr and b"cannot claim" not in done.stderr
+        assert (queue.stats().retrying, queue.dead_letters()) == (1, [])

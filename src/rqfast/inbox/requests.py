@@ -13,7 +13,7 @@ from typing import Any
 
 import orjson
 
-from .._core import AHEAD_BYTES, ResultReader, Transaction
+from .._core import AHEAD_BYTES, ResultReader, Transaction, load_reply
 from ..dispatch.publish_many import MAX_SIZE
 from ..errors import LeaseLost
 from .publish import stored_time
@@ -245,7 +245,7 @@ class InboxRequest:
         )
 
     def _read_claim(self, text: Any) -> tuple[list[int], list[Row]]:
-        lost, turn, picked, interrupted, found = orjson.loads(text)
+        lost, turn, picked, interrupted, found = load_reply(text)
         order = {identity: position for position, identity in enumerate(picked or [])}
         rows = []
         for values in found or []:

@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from typing import Any
 
-import orjson
+from ..._core import load_reply
 
 PROTOCOL = 1
 # Older hubs of this protocol may lack these, so a client asks for them.
@@ -75,7 +75,7 @@ class FrameReader:
                 raise ValueError(f"a message has more than {self._limit} bytes")
             if self._used < end:
                 break
-            found.append(orjson.loads(buffer[start + HEAD : end]))
+            found.append(load_reply(buffer[start + HEAD : end]))
             start = end
         if start:
             self._used -= start
