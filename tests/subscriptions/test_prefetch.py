@@ -195,23 +195,19 @@ def test_a_message_that_a_stopped_handler_has_seen_does_not_expire(place):
 
 @pytest.mark.slow
 def test_a_slow_handler_serves_all_groups(place):
-    """While it works, all other messages go back, and free slots claim them again."""
+    """While it works, all other messages go back for other workers. Afterwards, it claims them all again."""
     clock, served = Clock(), []
-    worker = place.worker(clock=clock, visibility=3, concurrency=1)
+    worker = place.worker(clock=clock, visibility=0.3, concurrency=1)
+
+    def have_gone_back():
+        clock.advance(0.001)
+        return len(place.held()) == 1
 
     @worker.subscriber(prefetch=50)
     async def handle(n, ctx: Context):
         await until(lambda: len(place.held()) == 5, "the other groups to wait")
-        before = {row for row in map(tuple, place.held()) if row[0] != ctx.group}
-
-        def are_claimed_again():
-            held = set(map(tuple, place.held()))
-            if held & before:
-                clock.advance(0.01)
-            return len(held) == 5 and not held & before
-
-        await until(are_claimed_again, "the other groups to go back")
-        await asyncio.sleep(0.05)  # The worker gets the replies of those claims.
+        await until(have_gone_back, "the other groups to go back")
+        await asyncio.sleep(1.3)  # Their places stay empty for up to four times `visibility`.
         served.append(ctx.group)
         if len(set(served)) == 5 or len(served) == 7:
             worker.stop()
