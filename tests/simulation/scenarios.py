@@ -155,6 +155,15 @@ def slow_neighbours():
     return Scenario([videos, clicks], jobs, [Incident("kill", 5000)])
 
 
+def slow_neighbours_far_away():
+    """The same with a round trip of 80 ms, and videos of ten minutes."""
+    scenario = slow_neighbours()
+    scenario.reply = 0.08
+    for video in scenario.jobs[:3]:
+        video.seconds = 600
+    return scenario
+
+
 def failures_after_a_kill():
     """A worker is killed once. Afterwards, every fifth message fails in its first call."""
     service = Service("user/", capped(2))
@@ -198,7 +207,7 @@ def last_chance_that_hangs():
 NAMED = {
     one.__name__: one
     for one in (
-        late_crash, slow_neighbours, failures_after_a_kill, long_neighbour, polling_neighbour,
+        late_crash, slow_neighbours, slow_neighbours_far_away, failures_after_a_kill, long_neighbour, polling_neighbour,
         last_chance_behind_a_video, last_chance_that_hangs,
     )
 }  # fmt: skip

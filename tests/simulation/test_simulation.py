@@ -45,6 +45,7 @@ def test_no_rule_is_broken(seed):
     [
         ("late_crash", 3, 1, 0),
         ("slow_neighbours", 0, 0, 2),
+        ("slow_neighbours_far_away", 0, 0, 35),
         ("failures_after_a_kill", 0, 0, 2),
         ("long_neighbour", 3, 1, 0),
         ("polling_neighbour", 7, 1, 0),
