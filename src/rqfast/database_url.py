@@ -14,6 +14,7 @@ from .errors import ConfigError
 from .redaction import RedactedStr, hidden_auth
 
 URL_VARIABLE = "RQFAST_URL"
+DISCOVER_VARIABLE = "RQFAST_DISCOVER"
 RQLITE_SCHEMES = ("http", "https", "rqlite", "rqlites")
 
 # Addresses without a scheme. SQLite would create a file with that name.
@@ -105,6 +106,16 @@ def _trim(url: str) -> str:
 def _is_file(path: str) -> bool:
     # Path ignores a slash at the end. Its own is_file raises errors that repeat the name.
     return os.path.isfile(Path(path))
+
+
+def default_discover() -> bool:
+    """Return False if RQFAST_DISCOVER turns discovery off. Raise ConfigError if it is neither on nor off."""
+    value = os.environ.get(DISCOVER_VARIABLE, "").strip(_BLANK).lower()
+    if value in ("", "1", "true", "yes", "on"):
+        return True
+    if value in ("0", "false", "no", "off"):
+        return False
+    raise ConfigError(f"{DISCOVER_VARIABLE} must be 0 or 1, got {value!r}")
 
 
 def parse_nodes(

@@ -15,7 +15,7 @@ import pytest
 import rqfast
 from tests.cluster import Cluster
 from tests.devserver import DevServer
-from tests.proxy import ProxiedCluster, Proxy
+from tests.proxy import ProxiedCluster, Proxy, contains
 from tests.security.strangers import Answer, Stranger, listing, refuses
 from tests.time_limit import within
 
@@ -256,10 +256,12 @@ def test_a_redirect_to_another_node_of_the_list_is_followed(locked: Cluster) -> 
 
 @pytest.mark.cluster
 def test_nodes_that_a_node_lists_are_nodes_of_its_cluster(proxied: ProxiedCluster) -> None:
-    with Stranger(lambda path: listing(proxied.url, leader=proxied.url)) as seed:
+    [listed] = proxied.proxies
+    with Proxy(*listed.upstream) as seed:
+        seed.addresses = listed.addresses
         with rqfast.connect(with_user(seed.url), queue="listed") as queue:
-            queue.publish("g", 1)
-        assert {one.path.partition("?")[0] for one in seed.asked} == {"/nodes"}
+            queue.publish("g", "to the listed node")
+        assert listed.seen(contains("to the listed node")) and not seed.seen(contains("to the listed node"))
 
 
 def test_without_discovery_nobody_else_is_asked(stranger: Stranger) -> None:
@@ -277,8 +279,12 @@ def test_without_discovery_nobody_else_is_asked(stranger: Stranger) -> None:
 def test_what_is_listed_and_is_no_address_is_passed_over() -> None:
     bad = ["ftp://127.0.0.1:1", "127.0.0.1", "http://", "//x", "http://[", "http://a b", "file:///etc/passwd"]
     with DevServer() as server:
-        with Stranger(lambda path: listing(*bad, server.url, leader=server.url)) as seed:
-            rqfast.connect(with_user(seed.url)).close()
+        with Proxy("127.0.0.1", server.port) as proxy:
+            nodes = listing(*bad, server.url, leader=server.url).body
+            proxy.answer(200, nodes, lambda exchange: exchange.path.startswith("/nodes"), count=None)
+            with rqfast.connect(with_user(proxy.url)) as queue:
+                queue.publish("g", "to the listed node")
+            assert not proxy.seen(contains("to the listed node"))
         with Stranger(lambda path: listing(*bad, leader=bad[0])) as seed, pytest.raises(rqfast.Unavailable) as caught:
             rqfast.connect(with_user(seed.url), **SHORT)
         assert caught.value.nodes == (seed.url,)

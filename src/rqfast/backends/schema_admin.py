@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import orjson
 
-from ..database_url import DatabaseUrl, parse_nodes, sqlite_path
+from ..database_url import DatabaseUrl, default_discover, parse_nodes, sqlite_path
 from ..errors import ConfigError, SchemaError
 from ..sql import Statements, migrations
 from ..sql.definitions import Definition, all_names, definitions, is_lost_query
@@ -192,7 +192,8 @@ async def _on_rqlite(url: str, timeout: float) -> AsyncIterator[AdminConnection]
 
     # `auth=` and `ssl=` of a transport do not reach this client. It has only the URL.
     nodes, auth = parse_nodes(url)
-    client = RqliteClient(Cluster(nodes, True), auth=auth, ssl=None, lane_table=Statements(None).names["lane"])
+    cluster = Cluster(nodes, default_discover())
+    client = RqliteClient(cluster, auth=auth, ssl=None, lane_table=Statements(None).names["lane"])
     client.open()
 
     async def send(path: str, statements: Sequence[Statement]) -> list[Rows]:
@@ -208,7 +209,7 @@ async def _on_rqlite(url: str, timeout: float) -> AsyncIterator[AdminConnection]
         await send(EXECUTE, statements)
 
     try:
-        await client.identity.choose(deadline_in(timeout))
+        await client.identity.adopt(deadline_in(timeout))
         yield AdminConnection(read, write, client)
     finally:
         await client.close()

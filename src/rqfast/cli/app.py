@@ -49,6 +49,8 @@ def _options(
     """A message queue on rqlite or SQLite that keeps the order of messages within each group.
 
     Pass the database with --url or set RQFAST_URL. For the options of a command, use rqfast COMMAND --help.
+
+    Set RQFAST_DISCOVER=0 to use only the addresses in the URL, as behind a proxy.
     """
     if context.invoked_subcommand is None:
         typer.echo(context.get_help())

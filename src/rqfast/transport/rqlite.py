@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic
 
 from .. import validation
-from ..database_url import parse_nodes
+from ..database_url import default_discover, parse_nodes
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..errors import ConfigError, Unavailable
 from ..options import TransportOptions, split_options
@@ -155,6 +155,8 @@ def make_backend(
         raise Unavailable(f"cannot open a connection: {error}") from error
 
     shared, own = split_options(options, RQLITE_OPTIONS, transport.__name__)
+    if "discover" not in options:
+        own["discover"] = default_discover()
     nodes, auth = parse_nodes(url, own["auth"], own["ssl"], own["discover"])
     seconds = validation.option_seconds(timeout, "timeout")
     wait = seconds if open_timeout is None else open_timeout

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from ..backends.rqlite.http import RqliteClient
 from ..backends.schema_admin import AdminConnection, with_admin_connection
 from ..database_url import DatabaseUrl
 from ..errors import RqfastError
@@ -34,6 +35,13 @@ class ClusterState:
     error: str = ""
 
 
+async def _has_leader(client: RqliteClient) -> bool:
+    if client.cluster.discover:
+        return await client.leaders.current() is not None
+    # Without discovery, the client takes any address and does not ask who leads.
+    return any(await asyncio.gather(*map(client.is_answering, client.cluster.seeds)))
+
+
 def read_cluster(where: DatabaseUrl, queue: str | None, known: Sequence[NodeState] = ()) -> ClusterState:
     """Ask all nodes for their state. Call it in a thread without an event loop.
 
@@ -46,7 +54,7 @@ def read_cluster(where: DatabaseUrl, queue: str | None, known: Sequence[NodeStat
 
     async def read(database: AdminConnection) -> ClusterState:
         client = database.rqlite
-        has_leader = client is None or await client.leaders.current() is not None
+        has_leader = client is None or await _has_leader(client)
         last_seq = None
         if has_leader:
             last_seq = int((await database.read([Statements(queue).operate["seq_given"]]))[0][0])

@@ -10,6 +10,7 @@ import aiohttp
 import orjson
 
 from ..backends.rqlite.http import RqliteClient
+from ..backends.rqlite.identity import FOREIGN
 from ..backends.rqlite.replies import describe_error
 from ..errors import ConfigError, Unavailable
 from .report import NodeState
@@ -67,14 +68,14 @@ class Nodes:
             self.states = [self._state(node, by_id, known) for node in listed["nodes"]]
         except (KeyError, TypeError, AttributeError) as error:
             raise Unavailable(f"{leader}: unexpected answer to /nodes", (leader,)) from error
-        await self.refresh()
+        await asyncio.gather(*(self._first_refresh(state, leader) for state in self.states if not state.error))
 
     async def find_without_leader(self, known: Sequence[NodeState] = ()) -> None:
         """Read the status of the `known` nodes and of the addresses in the URL."""
-        ids = {state.address: state.node for state in known if state.address is not None}
+        ids = {state.address: state.node for state in known if state.address and FOREIGN not in state.error}
         addresses = dict.fromkeys([*ids, *self._client.cluster.seeds])
         self.states = [NodeState(ids.get(address, ""), address) for address in addresses]
-        await self.refresh()
+        await asyncio.gather(*(self._first_refresh(state, None) for state in self.states))
 
     async def refresh(self) -> None:
         """Read the status of the nodes. A node that does not answer gets an error and is not asked again."""
@@ -108,6 +109,23 @@ class Nodes:
             place = state.address or f"raft address {node.get('addr')}"
             state.error = f"{place}: down ({node.get('error') or 'it has no HTTP address'})"
         return state
+
+    async def _first_refresh(self, state: NodeState, leader: str | None) -> None:
+        """Read the status of a node. If its address is not in the URL, check that it leads to this cluster."""
+        address, client = state.address, self._client
+        assert address is not None
+        if not client.cluster.discover and address not in client.cluster.seeds:
+            state.error = f"{address}: not asked, because discovery is off; add the node to the URL"
+            return
+        if leader is not None and leader != address and not client.identity.is_named(address):
+            try:
+                async with asyncio.timeout(self._timeout):
+                    if await client.identity.is_outside(address, leader):
+                        state.error = f"{address}: {FOREIGN}"
+            except (aiohttp.ClientError, TimeoutError, OSError) as error:
+                state.error = f"{address}: no answer ({describe_error(error)})"
+        if not state.error:
+            await self._refresh(state)
 
     async def _refresh(self, state: NodeState) -> None:
         assert state.address is not None

@@ -198,7 +198,9 @@ class RqliteClient:
             return
         if result.leader:
             self.cluster.lost(node)
-            self.cluster.redirected(result.leader)
+            # Any other address must pass the checks of a lookup first.
+            if self.identity.is_named(self.cluster.address(result.leader)):
+                self.cluster.redirected(result.leader)
             self.leaders.pointed_away()
         elif result.kind in (ReplyKind.NOT_APPLIED, ReplyKind.UNKNOWN):
             self.cluster.lost(node)

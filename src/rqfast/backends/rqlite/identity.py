@@ -3,6 +3,9 @@
 A node that lost its disk may start again as a cluster of its own, and it then calls itself the leader. Each database
 therefore has a random identity, in a table with one row. A new client compares its addresses first (`choose`). Once
 it knows the identity, every node that answers with another one is ignored.
+
+The identity comes only from the addresses in the URL. Behind a tunnel, an address that a node advertises may lead to
+any database. So a client uses no such address before it knows the identity.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import asyncio
 import logging
 import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -20,6 +24,7 @@ import orjson
 from ...call_future import cancel_tasks
 from ...errors import SchemaError, Unavailable
 from ...sql import read_statements
+from .concurrently import both
 from .replies import ReplyKind, SendResult, classify_reply
 
 if TYPE_CHECKING:
@@ -35,6 +40,7 @@ NAME = "identity"
 # Seconds that a new client waits for replies. It waits longer than FIRST_WAIT only if there is no majority by then.
 FIRST_WAIT, MAX_WAIT = 1.0, 3.0
 DELAY = 0.1
+FOREIGN = "it belongs to another database"
 
 _GUARD_FAILED = "NOT NULL constraint failed: rqfast_database.id"
 _NO_TABLE = re.compile(r"no such table: (?:main\.)?([^\s;]+)")
@@ -55,6 +61,21 @@ class Answer:
     identity: str
     leader: str
     nodes: int = 0
+
+
+@dataclass(frozen=True)
+class Process:
+    """A running node, with the ids of all nodes of its cluster."""
+
+    node_id: str
+    started: str
+    members: frozenset[str]
+
+    def excludes(self, other: Process) -> bool:
+        """Return True if `other` cannot be in this node's cluster."""
+        if self.node_id == other.node_id:
+            return self.started != other.started
+        return bool(self.members) and other.node_id not in self.members
 
 
 def group(answers: Sequence[Answer]) -> dict[str, list[Answer]]:
@@ -88,6 +109,8 @@ class Identity:
         self._cluster = client.cluster
         # Addresses that belong to another database. Used only until the identity is known.
         self._strays: frozenset[str] = frozenset()
+        # Advertised addresses that lead to another cluster. It has the same identity if it was loaded from a backup.
+        self._outsiders: set[str] = set()
         statements = read_statements("opening.sql")[0]
         self._read, self._guard = statements["identity_read"], statements["identity_guard"]
         self._read_with_table = statements["identity_and_table"]
@@ -137,7 +160,39 @@ class Identity:
         """
         if self.id is None:
             return node in self._strays
-        return await self._own_copy(node) not in (None, self.id)
+        return node in self._outsiders or await self._own_copy(node) not in (None, self.id)
+
+    def is_named(self, node: str | None) -> bool:
+        """Return True if this address is in the URL, and `choose` has not left it out."""
+        return node in self._cluster.seeds and node not in self._strays
+
+    async def is_outside(self, node: str, member: str) -> bool:
+        """Return True if an advertised address leads to another cluster than `member`. Raises aiohttp's errors."""
+        (identity, process), (own_identity, own_process) = await both(self._inspect(node), self._inspect(member))
+        if process is not None and own_process is not None:
+            if process.excludes(own_process):
+                self._outsiders.add(node)
+            else:
+                self._outsiders.discard(node)
+        # A node without an identity may be catching up.
+        return node in self._outsiders or (bool(identity) and (self.id or own_identity) not in (None, identity))
+
+    async def may_lead(self, node: str, member: str) -> bool:
+        """Return True if requests may go to the address that `member` gave for its leader. Raises aiohttp's errors."""
+        if node in self._cluster.seeds:
+            return not await self.is_foreign(node)
+        identity, is_outside = await both(self._own_copy(node), self.is_outside(node, member))
+        return identity in (None, self.id) and not is_outside
+
+    async def _inspect(self, node: str) -> tuple[str | None, Process | None]:
+        """Return the identity of a node and its process. Each is None if the node does not report it."""
+        identity, reply = await both(self._own_copy(node), self._client.get(node, "/status"))
+        try:
+            status = orjson.loads(reply.body)
+            members = frozenset(str(member["id"]) for member in status["store"]["nodes"])
+            return identity, Process(str(status["store"]["node_id"]), str(status["node"]["start_time"]), members)
+        except (ValueError, LookupError, TypeError):
+            return identity, None
 
     async def _own_copy(self, node: str) -> str | None:
         """Return the identity in a node's own copy of the database, "" if it has none, None if unknown."""
@@ -155,6 +210,14 @@ class Identity:
         return rows[0] if rows else [""]
 
     # -- a new client -----------------------------------------------------------------------------------------
+
+    async def adopt(self, deadline: Callable[[], float]) -> None:
+        """Take the identity from the addresses in the URL, if they have one. It needs no leader and writes nothing."""
+        self.id = await self.choose(deadline)
+        if self._cluster.discover and len(self._cluster.seeds) == 1:
+            with suppress(aiohttp.ClientError, TimeoutError, OSError):
+                async with asyncio.timeout(FIRST_WAIT):
+                    self.id = await self._own_copy(self._cluster.seeds[0]) or None
 
     async def choose(self, deadline: Callable[[], float], queue: str | None = None) -> str | None:
         """Find the database that most addresses of a new client belong to, and ignore the other addresses.
@@ -243,7 +306,7 @@ class Identity:
 
 
 def _foreign() -> SendResult:
-    return SendResult(ReplyKind.NOT_APPLIED, "it belongs to another database")
+    return SendResult(ReplyKind.NOT_APPLIED, FOREIGN)
 
 
 def _describe(answers: Sequence[Answer]) -> str:

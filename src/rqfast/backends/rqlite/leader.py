@@ -7,6 +7,7 @@ import contextlib
 import logging
 import math
 import weakref
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import aiohttp
@@ -14,6 +15,7 @@ import aiohttp
 from ...call_future import cancel_tasks
 from ...errors import RqfastError, Unavailable
 from .cluster import Named
+from .identity import FOREIGN
 from .replies import ReplyKind, describe_error, tls_error, tls_required_error
 
 if TYPE_CHECKING:
@@ -58,6 +60,8 @@ class LeaderFinder:
         self._config_errors: dict[str, RqfastError] = {}
         # Unusable addresses of leaders that were already logged.
         self._unusable: set[str] = set()
+        # A leader whose address cannot be checked without the identity, and the node that named it.
+        self._unchecked: tuple[Named, str] | None = None
 
     async def current(self) -> str | None:
         """Return the known leader, or look it up. Return None if no node knows one."""
@@ -78,6 +82,12 @@ class LeaderFinder:
         if self._finding is None or self._finding.done():
             self._finding = asyncio.create_task(self._ask_all(suspect), name="rqfast: who leads")
         return await asyncio.shield(self._finding)
+
+    async def use_advertised(self) -> None:
+        """Change to the leader's own address if it passes the checks. Call it once the identity is known."""
+        unchecked, self._unchecked = self._unchecked, None
+        if unchecked is not None:
+            await self._follow(*unchecked, None)
 
     def answered(self, node: str) -> None:
         """Note that a node answered. If the known addresses are old, refresh them in the background.
@@ -119,8 +129,13 @@ class LeaderFinder:
             return "; ".join(self._errors.values())
         return "; ".join(f"{node}: {trouble}" for node, trouble in self._errors.items())
 
+    @property
+    def _nodes(self) -> Sequence[str]:
+        """The addresses that may get requests. Without an identity, only the URL says which database is meant."""
+        return self._cluster.seeds if self._client.identity.id is None else self._cluster.nodes
+
     async def _ask_all(self, suspect: str | None) -> str | None:
-        nodes = [node for node in self._cluster.nodes if node != suspect]
+        nodes = [node for node in self._nodes if node != suspect]
         known = self._cluster.knows_all
         if known and self._failed_lookups % FULL_LOOKUP_EVERY == FULL_LOOKUP_EVERY - 1:
             self._refresh_in_background(nodes, suspect)
@@ -147,7 +162,7 @@ class LeaderFinder:
         try:
             async with asyncio.timeout(within):
                 if await self._client.identity.is_foreign(node):
-                    self._record_error(node, "it belongs to another database", None)
+                    self._record_error(node, FOREIGN, None)
                     return None
                 reply = await self._client.get(node, f"/nodes?ver=2&timeout={others_within}")
                 if reply.status in (401, 403):
@@ -156,11 +171,8 @@ class LeaderFinder:
             self._record_error(node, describe_error(error), tls_error(error, node))
             return None
         named = self._cluster.learn(reply.body) if reply.status == 200 else None
-        before = len(self._unusable)
-        leader = None if named is None else await self._way_to(named, node, suspect)
+        leader = None if named is None else await self._follow(named, node, suspect)
         if leader is not None:
-            # A leader whose address does not work yet may only be starting.
-            self._ask_again_in(ADDRESS_TTL if len(self._unusable) <= before else FULL_LOOKUP[1])
             return leader
         found = reply.body[:60].decode("utf-8", "replace").strip()
         is_listing = reply.status == 200 and b'"nodes"' in reply.body
@@ -169,6 +181,15 @@ class LeaderFinder:
             text = f"knows no other leader than {named.address}, which does not answer"
         self._record_error(node, text, tls_required_error(reply.body, node))
         return None
+
+    async def _follow(self, named: Named, node: str, suspect: str | None) -> str | None:
+        """Return the result of `_way_to`, and schedule the next lookup."""
+        before = len(self._unusable)
+        leader = await self._way_to(named, node, suspect)
+        if leader is not None:
+            # A leader whose address does not work yet may only be starting.
+            self._ask_again_in(ADDRESS_TTL if len(self._unusable) <= before else FULL_LOOKUP[1])
+        return leader
 
     def _record_error(self, node: str, text: str, refusal: RqfastError | None) -> None:
         self._errors[node] = text
@@ -195,7 +216,14 @@ class LeaderFinder:
         address, is_reached = leader
         if address == suspect and not is_reached:
             return None
-        trouble = "" if address == node else await self._trouble_with(address)
+        self._unchecked = None
+        if address in self._cluster.nodes and address not in self._nodes:
+            if not is_reached:
+                return None
+            self._unchecked = leader, node
+            self._cluster.forward_by(node)
+            return node
+        trouble = "" if address == node else await self._trouble_with(address, node)
         if not trouble:
             self._unusable.discard(address)
             if address == suspect:
@@ -216,13 +244,22 @@ class LeaderFinder:
         self._cluster.forward_by(node)
         return node
 
-    async def _trouble_with(self, leader: str) -> str:
-        """Return why this client cannot use the leader's address, "" if it can."""
+    async def _trouble_with(self, leader: str, node: str) -> str:
+        """Return why this client cannot use the address that `node` gave for the leader, "" if it can."""
         if leader not in self._cluster.nodes:
             # Never send credentials there.
             return "neither the URL nor a node lists it"
-        result = await self._client.ask_leader(leader)
-        return result.text if result.unreachable or result.error is not None else ""
+        checking = asyncio.create_task(self._client.identity.may_lead(leader, node))
+        try:
+            result = await self._client.ask_leader(leader)
+            if result.unreachable or result.error is not None:
+                return result.text
+            async with asyncio.timeout(QUICK_LOOKUP[1]):
+                return "" if await checking else FOREIGN
+        except (aiohttp.ClientError, TimeoutError, OSError) as error:
+            return describe_error(error)
+        finally:
+            await cancel_tasks(checking)
 
     def _refresh_in_background(self, nodes: list[str], suspect: str | None) -> None:
         if not self._is_stopped and (self._learning is None or self._learning.done()):
@@ -231,7 +268,7 @@ class LeaderFinder:
             )
 
     async def _refresh_addresses(self, nodes: list[str], suspect: str | None) -> None:
-        others = [node for node in self._cluster.nodes if node not in nodes and node != suspect]
+        others = [node for node in self._nodes if node not in nodes and node != suspect]
         is_told = await self._try_lookup(nodes, suspect) or await self._try_lookup(others, suspect)
         # This also answers a redirect that came during the lookup.
         self._ask_again_in(ADDRESS_TTL if is_told else FULL_LOOKUP[1])
@@ -248,7 +285,7 @@ class LeaderFinder:
     def ask_when_idle(self) -> None:
         """Refresh the addresses of an idle client, from the leader if it is known."""
         leader = self._cluster.leader
-        self._refresh_in_background(list(self._cluster.nodes) if leader is None else [leader], None)
+        self._refresh_in_background(list(self._nodes) if leader is None else [leader], None)
 
     async def _try_lookup(self, nodes: list[str], suspect: str | None) -> bool:
         """True if a node names a leader."""

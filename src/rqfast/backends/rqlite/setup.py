@@ -54,6 +54,7 @@ class QueueSetup:
         opening = [self.statements.queue["lane_open"], orjson.dumps(list(lanes)).decode(), self.clock.now()]
         await self._write(opening, *self.upkeep.at_opening(lanes[0]))
         await self.forget_statistics()
+        await self.client.leaders.use_advertised()
 
     async def prune(self, start: str) -> str | None:
         """Run one round of the upkeep. Return the start of the next one, or None."""
