@@ -9,6 +9,7 @@ from typing import Any
 import aiohttp
 import orjson
 
+from ..backends.rqlite.connector import wait_for_address
 from ..backends.rqlite.http import RqliteClient
 from ..backends.rqlite.identity import FOREIGN
 from ..backends.rqlite.replies import describe_error
@@ -37,11 +38,13 @@ class Nodes:
     Args:
         client: The connection to the cluster.
         timeout: How long a node may take to report its status, in seconds.
+        lookup_timeout: How long the first lookup of its name may take before that, in seconds.
     """
 
-    def __init__(self, client: RqliteClient, timeout: float = STATUS_TIMEOUT) -> None:
+    def __init__(self, client: RqliteClient, timeout: float = STATUS_TIMEOUT, *, lookup_timeout: float = 0.0) -> None:
         self._client = client
         self._timeout = timeout
+        self._lookup_timeout = lookup_timeout
         self.states: list[NodeState] = []
 
     @property
@@ -117,6 +120,7 @@ class Nodes:
         if not client.cluster.discover and address not in client.cluster.seeds:
             state.error = f"{address}: not asked, because discovery is off; add the node to the URL"
             return
+        await wait_for_address([address], self._lookup_timeout)
         if leader is not None and leader != address and not client.identity.is_named(address):
             try:
                 async with asyncio.timeout(self._timeout):
@@ -147,10 +151,12 @@ class Nodes:
         """Return the addresses in the URL by node id. Those that the nodes report may be unreachable from here."""
 
         async def ask(seed: str) -> tuple[str, str] | None:
+            await wait_for_address([seed], self._lookup_timeout)
             try:
                 # A node of another database may have the same id.
-                if await self._client.identity.is_foreign(seed):
-                    return None
+                async with asyncio.timeout(self._timeout):
+                    if await self._client.identity.is_foreign(seed):
+                        return None
                 return str((await self._ask(seed, "/status", self._timeout))["store"]["node_id"]), seed
             except (Unavailable, KeyError, TypeError, aiohttp.ClientError, TimeoutError, OSError):
                 return None

@@ -65,7 +65,7 @@ async def verify(
         report.queues = list(versions)
         await _check_queues(database, versions, report, repair)
         if database.rqlite is not None:
-            nodes = Nodes(database.rqlite)
+            nodes = Nodes(database.rqlite, lookup_timeout=wait)
             await _Comparison(nodes, versions, report).run(wait)
         return report
 

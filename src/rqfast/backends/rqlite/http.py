@@ -16,6 +16,7 @@ import orjson
 from ...errors import ConfigError, MalformedReply, RqfastError, SchemaError, StatementError, Unavailable
 from ..base import Rows
 from .cluster import Cluster
+from .connector import Connector
 from .copies import FIRST_PATIENCE, TOO_SLOW, Copies, Repeatable
 from .identity import NAME, Identity
 from .leader import LeaderFinder
@@ -75,6 +76,7 @@ class RqliteClient:
         self._ssl = ssl
         self._lane_table = lane_table
         self._session: aiohttp.ClientSession | None = None
+        self._connector: Connector | None = None
         self._endpoints: dict[tuple[str, str], Endpoint] = {}
         self._timeouts = SharedTimeouts()
         self.identity = Identity(self)
@@ -97,9 +99,9 @@ class RqliteClient:
             # A password in the URL would appear in errors and logs.
             token = base64.b64encode(f"{self._auth[0]}:{self._auth[1]}".encode()).decode()
             headers["Authorization"] = f"Basic {token}"
+        self._connector = Connector(self._ssl, lambda: self.identity.id is not None)
         self._session = aiohttp.ClientSession(
-            # Connections are few and kept alive. A cached address would outlive a node that has moved.
-            connector=aiohttp.TCPConnector(limit=0, ssl=self._ssl or True, keepalive_timeout=30, use_dns_cache=False),
+            connector=self._connector,
             headers=headers,
             cookie_jar=aiohttp.DummyCookieJar(),
             timeout=REQUEST_TIMEOUT,
@@ -196,6 +198,8 @@ class RqliteClient:
     def _update_cluster(self, node: str, result: SendResult) -> None:
         if result.is_too_large:
             return
+        if self._connector is not None:
+            self._connector.is_working = result.kind is ReplyKind.APPLIED
         if result.leader:
             self.cluster.lost(node)
             # Any other address must pass the checks of a lookup first.

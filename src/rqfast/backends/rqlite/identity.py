@@ -25,6 +25,7 @@ from ...call_future import cancel_tasks
 from ...errors import SchemaError, Unavailable
 from ...sql import read_statements
 from .concurrently import both
+from .connector import wait_for_address
 from .replies import ReplyKind, SendResult, classify_reply
 
 if TYPE_CHECKING:
@@ -232,9 +233,10 @@ class Identity:
         Raises:
             Unavailable: no database has a majority until `deadline`.
         """
+        loop = asyncio.get_running_loop()
+        await wait_for_address(self._cluster.seeds, deadline() - loop.time())
         if not self._cluster.discover or len(self._cluster.seeds) == 1:
             return None
-        loop = asyncio.get_running_loop()
         while True:
             answers = await self._ask_all(deadline() - loop.time())
             members = majority(answers, len(answers))
