@@ -93,6 +93,11 @@ SELECT t, boot, boot_t, {held} FROM {state}
 -- Skip idle time, unless another client has moved t.
 UPDATE {state} SET t=:now WHERE t=:seen AND (:even_if_held OR NOT {held})
 
+-- name: clock_jump_guard
+-- parameters: now
+-- NOT NULL fails unless clock_jump has set t. So a client needs no further request to learn that it has.
+UPDATE {state} SET t=NULL WHERE t<>:now
+
 -- name: server_wall
 -- The wall clock of the answering node. Read at level weak, so it never enters the Raft log.
 SELECT unixepoch('subsec')

@@ -56,12 +56,14 @@ class Answer:
         identity: the identity in the node's own copy, "" if it has none.
         leader: the Raft address of the leader that the node follows, "" if it knows none.
         nodes: the number of nodes in its cluster, 0 if unknown.
+        leads: the node is that leader.
     """
 
     address: str
     identity: str
     leader: str
     nodes: int = 0
+    leads: bool = False
 
 
 @dataclass(frozen=True)
@@ -241,8 +243,9 @@ class Identity:
             answers = await self._ask_all(deadline() - loop.time())
             members = majority(answers, len(answers))
             if any(member.nodes == 1 for member in members):
-                if len(group(answers)) > 1 or not await self._has_queue(members[0].address, queue):
-                    members = majority(answers, len(self._cluster.seeds))
+                of_all = majority(answers, len(self._cluster.seeds))
+                if of_all or len(group(answers)) > 1 or not await self._has_queue(members[0].address, queue):
+                    members = of_all
             elif len(group(answers)) < 2:
                 break
             if members:
@@ -256,6 +259,8 @@ class Identity:
                 )
             await asyncio.sleep(DELAY)
         self._leave_out([answer for answer in answers if members and answer not in members], members)
+        if leader := next((member.address for member in members if member.leads), None):
+            self._cluster.send_to(leader)
         return next((member.identity for member in members if member.identity), None)
 
     async def _has_queue(self, node: str, queue: str | None) -> bool:
@@ -296,13 +301,13 @@ class Identity:
     async def _ask(self, address: str) -> Answer | None:
         """Return None if there is no answer, or access is denied."""
         try:
-            identity = await self._own_copy(address)
-            reply = await self._client.get(address, STORE)
+            identity, reply = await both(self._own_copy(address), self._client.get(address, STORE))
             if reply.status != 200:
                 # Access is denied.
                 return Answer(address, identity, "") if identity else None
             store = orjson.loads(reply.body)
-            return Answer(address, identity or "", str(store["leader"]["addr"]), len(store["nodes"]))
+            leads = store["raft"]["state"] == "Leader"
+            return Answer(address, identity or "", str(store["leader"]["addr"]), len(store["nodes"]), leads)
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError, LookupError, TypeError):
             return None
 

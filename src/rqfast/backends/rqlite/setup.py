@@ -1,4 +1,7 @@
-"""Opens a queue on rqlite: creates or checks its tables, registers lanes, reads the clock."""
+"""Opens a queue on rqlite: creates or checks its tables, registers lanes, reads the clock.
+
+For an existing queue, that takes three round trips. They find a node, read the `Survey`, and register the lanes.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import orjson
 
@@ -14,8 +17,18 @@ from ...errors import SchemaError, StatementError
 from ...options import TransportOptions
 from ...sql import Statements, migrations
 from ..base import Rows
-from ..clock import JUMP_THRESHOLD, OBSERVE_SECONDS, QueueClock, Reading, log_refused, needs_jump, needs_observation
+from ..clock import (
+    JUMP_THRESHOLD,
+    LAG_THRESHOLD,
+    OBSERVE_SECONDS,
+    QueueClock,
+    Reading,
+    log_refused,
+    needs_jump,
+    needs_observation,
+)
 from ..upkeep import Upkeep
+from .concurrently import both
 from .http import EXECUTE, READ_LINEARIZABLE, READ_WEAK, RqliteClient
 from .identity import DELAY
 
@@ -23,6 +36,18 @@ R = TypeVar("R")
 
 FOLLOW_READS = 40
 FOLLOW_SECONDS = 0.05
+
+
+class Survey(NamedTuple):
+    """The facts that opening needs about an existing queue. `wall` is the server's clock, None if it is not known."""
+
+    identity: str | None
+    registry: list[tuple[str, int, int]]
+    objects: list[str]
+    columns: list[str]
+    has_statistics: bool
+    reading: Reading
+    wall: float | None = None
 
 
 @dataclass
@@ -46,15 +71,18 @@ class QueueSetup:
         Raises:
             Unavailable: no leader in time. ConfigError: bad credentials. SchemaError, StatementError: bad tables.
         """
-        await self._identify()
-        if not is_open:
+        survey = await self._identify()
+        if survey is not None and self._is_current(survey):
+            migrations.check_complete(self.statements, self.options.queue, survey.objects, survey.columns)
+        elif not is_open:
+            survey = None
             await self._create_tables()
             await self._check_tables()
-        await self._start_clock()
-        opening = [self.statements.queue["lane_open"], orjson.dumps(list(lanes)).decode(), self.clock.now()]
-        await self._write(opening, *self.upkeep.at_opening(lanes[0]))
-        await self.forget_statistics()
-        await self.client.leaders.use_advertised()
+
+        async def write() -> None:
+            await both(self._register(lanes, survey), self.forget_statistics(survey))
+
+        await both(write(), self.client.leaders.use_advertised())
 
     async def prune(self, start: str) -> str | None:
         """Run one round of the upkeep. Return the start of the next one, or None."""
@@ -62,15 +90,48 @@ class QueueSetup:
         [[left]] = await self._read(self.upkeep.left(), reads=_first_cells)
         return None if left is None else str(left)
 
-    async def forget_statistics(self) -> None:
+    async def forget_statistics(self, survey: Survey | None = None) -> None:
         """Remove the planner's statistics of the queue's tables. They lead to full table scans."""
         opening = self.statements.opening
         tables = orjson.dumps(migrations.expected(self.statements)).decode()
-        if not await self._read([opening["statistics_there"]], reads=_first_cell):
-            return
-        if await self._read([opening["statistics_read"], tables], reads=_first_cell):
+        exist = survey.has_statistics if survey else await self._read([opening["statistics_there"]], reads=_first_cell)
+        if exist and await self._read([opening["statistics_read"], tables], reads=_first_cell):
             await self._write([opening["statistics_delete"], tables])
             await self._write([opening["statistics_reload"]])
+
+    async def _survey(self) -> Survey | None:
+        """Read the survey in one round trip. Return None if the database lacks a table or a column for it."""
+        opening = self.statements.opening
+
+        async def read_tables() -> tuple[Survey, float]:
+            survey = await self._read(
+                [opening["identity_read"]],
+                [opening["registry_versions"]],
+                [opening["objects"], orjson.dumps(migrations.expected(self.statements)).decode()],
+                [opening["columns"]],
+                [opening["statistics_there"]],
+                [opening["clock"]],
+                reads=_parse_survey,
+            )
+            return survey, time.monotonic()
+
+        async def read_wall() -> tuple[float | None, float]:
+            return (await self._read_clock())[1] if self.clock.source is None else None, time.monotonic()
+
+        try:
+            (survey, survey_at), (wall, wall_at) = await both(read_tables(), read_wall())
+        except (SchemaError, StatementError):
+            return None
+        # If one reply was late, the clock in the other one is old.
+        if wall is None or abs(survey_at - wall_at) > LAG_THRESHOLD:
+            return survey
+        return survey._replace(wall=wall + time.monotonic() - wall_at)
+
+    def _is_current(self, survey: Survey) -> bool:
+        """Return True if nothing must be created or upgraded. Raise SchemaError if the tables are too new."""
+        if survey.identity is None or migrations.is_missing(survey.registry, self.options.queue):
+            return False
+        return not migrations.needs_upgrade(migrations.stored_version(survey.registry, self.options.queue, False))
 
     async def _create_tables(self) -> None:
         while True:
@@ -93,20 +154,25 @@ class QueueSetup:
         objects, columns = await self._read([opening["objects"], names], [opening["columns"]], reads=_first_cells)
         migrations.check_complete(self.statements, self.options.queue, objects, columns)
 
-    async def _identify(self) -> None:
-        """Choose the database that most addresses belong to, and learn its identity if it has one."""
+    async def _identify(self) -> Survey | None:
+        """Choose the database that most addresses belong to, and learn its identity if it has one.
+
+        Return the survey that had the identity, None if there is none.
+        """
         identity, cluster = self.client.identity, self.client.cluster
         while identity.id is None:
             expected = await identity.choose(self.deadline, self.options.queue or "")
-            found = await self._read_identity()
+            survey = await self._survey()
+            found = await self._read_identity() if survey is None else survey.identity
             if expected in (None, found):
                 identity.id = found
-                return
+                return survey
             # The leader may have lost its disk a moment ago, or the others have not applied its last changes.
             if asyncio.get_running_loop().time() >= self.deadline():
                 raise self.client.leaders.unavailable(f"{cluster.leader} has another database than the other nodes")
             cluster.leader = None
             await asyncio.sleep(DELAY)
+        return None
 
     async def _give_identity(self) -> None:
         """Give the database an identity if it has none. If several clients do this at once, the first one wins."""
@@ -126,35 +192,48 @@ class QueueSetup:
         opening = self.statements.opening
         registry: list[tuple[str, int, int]] = []
         if await self._read([opening["registry_there"]], reads=_first_cell):
-            registry = await self._read(
-                [opening["registry_versions"]],
-                reads=lambda rows: [(row[0], int(row[1]), int(row[2])) for row in rows[0]],
-            )
+            registry = await self._read([opening["registry_versions"]], reads=lambda rows: _parse_registry(rows[0]))
         if migrations.is_missing(registry, self.options.queue):
             [prefixes] = await self._read([opening["harel_there"]], reads=_first_cells)
             used = [one for one in prefixes if await self._read([migrations.harel_in_use(one)], reads=_first_cell)]
             migrations.check_harel(prefixes, used, self.options.queue, self.options.create)
         return registry
 
-    async def _start_clock(self) -> None:
-        if self.clock.source is not None:
-            return
-        asked_at = time.time()
-        reading, wall = await self._read_clock()
-        self.clock.saw_server(wall, asked_at)
-        if not needs_jump(reading, wall):
+    async def _register(self, lanes: Sequence[str], survey: Survey | None) -> None:
+        """Start the clock and register the lanes."""
+        if self.clock.source is None:
+            reading, wall = (survey.reading, survey.wall) if survey and survey.wall else await self._read_clock()
+            if needs_jump(reading, wall):
+                await self._register_with_jump(lanes, reading, wall)
+                return
             self.clock.saw(max(reading.t, wall))
             if needs_observation(reading, wall):
                 await self._follow_clock(reading.t)
-            return
+        await self._write(*self._registering(lanes))
+
+    async def _register_with_jump(self, lanes: Sequence[str], reading: Reading, wall: float) -> None:
+        """Skip the idle time in the same request. If another client is moving the time, follow that one instead."""
+        opening = self.statements.opening
         if reading.held:
             await asyncio.sleep(OBSERVE_SECONDS)
             wall += OBSERVE_SECONDS
-        await self._write([self.statements.opening["clock_jump"], reading.t, wall, int(reading.held)])
-        now = (await self._read_clock())[0].t
-        if wall - now > JUMP_THRESHOLD:
-            log_refused(wall - now, self.client.cluster.leader or "the leader")
-        self.clock.saw(now)
+        jump = [opening["clock_jump"], reading.t, wall, int(reading.held)]
+        try:
+            await self._write(jump, [opening["clock_jump_guard"], wall], *self._registering(lanes))
+        except StatementError:
+            # The second write raises any error that was not the guard's.
+            now = (await self._read_clock())[0].t
+            if wall - now > JUMP_THRESHOLD:
+                log_refused(wall - now, self.client.cluster.leader or "the leader")
+            self.clock.saw(now)
+            await self._write(*self._registering(lanes))
+        else:
+            self.clock.saw(wall)
+            self.upkeep.postpone()
+
+    def _registering(self, lanes: Sequence[str]) -> list[list[Any]]:
+        opening = [self.statements.queue["lane_open"], orjson.dumps(list(lanes)).decode(), self.clock.now()]
+        return [opening, *self.upkeep.at_opening(lanes[0])]
 
     async def _follow_clock(self, last: float) -> None:
         """Follow t from `last` on, until a write of another client confirms the estimate.
@@ -174,14 +253,17 @@ class QueueSetup:
 
     async def _read_clock(self) -> tuple[Reading, float]:
         opening = self.statements.opening
+        asked_at = time.time()
         # The leader answers weak reads itself, without writing to the log.
-        return await self.client.send_until_answered(
+        reading, wall = await self.client.send_until_answered(
             READ_WEAK,
             [[opening["clock"]], [opening["server_wall"]]],
             _parse_clocks,
             names=["clock", "server_wall"],
             deadline=self.deadline,
         )
+        self.clock.saw_server(wall, asked_at)
+        return reading, wall
 
     async def _read(self, *statements: list[Any], reads: Callable[[list[Rows]], R]) -> R:
         return await self.client.send_until_answered(
@@ -202,9 +284,23 @@ def _first_cells(rows: list[Rows]) -> list[list[Any]]:
     return [[row[0] for row in found] for found in rows]
 
 
+def _parse_registry(rows: Rows) -> list[tuple[str, int, int]]:
+    return [(row[0], int(row[1]), int(row[2])) for row in rows]
+
+
+def _parse_reading(rows: Rows) -> Reading:
+    t, boot, boot_t, held = rows[0]
+    return Reading(float(t), boot, boot_t, bool(held))
+
+
+def _parse_survey(rows: list[Rows]) -> Survey:
+    identity, _, objects, columns, [statistics], _ = _first_cells(rows)
+    registry, reading = _parse_registry(rows[1]), _parse_reading(rows[-1])
+    return Survey(str(identity[0]) if identity else None, registry, objects, columns, bool(statistics), reading)
+
+
 def _parse_clocks(rows: list[Rows]) -> tuple[Reading, float]:
     """The queue's and the server's clock."""
     clock, wall = rows
-    t, boot, boot_t, held = clock[0]
     told = wall[0][0] if wall else None
-    return Reading(float(t), boot, boot_t, bool(held)), time.time() if told is None else float(told)
+    return _parse_reading(clock), time.time() if told is None else float(told)
