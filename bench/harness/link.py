@@ -36,22 +36,27 @@ NO_DELAYS = Delays(0, 0)
 
 
 class Links:
-    """The relays of one cluster. Each has its own process, so that it does not wait for the client's GIL."""
+    """The relays of one cluster. Each has its own process, so that it does not wait for the client's GIL.
 
-    def __init__(self, delays: Delays) -> None:
-        self._delays = delays
+    `jitter` makes each round trip up to that much longer, at random.
+    """
+
+    def __init__(self, delays: Delays, jitter: Delays = NO_DELAYS) -> None:
+        self._client, self._nodes = zip(delays, jitter, strict=True)
         self._processes: list[subprocess.Popen[bytes]] = []
         self._addresses: dict[tuple[str, int], str] = {}
 
     def url(self, url: str) -> str:
         """Return the URL at which a client reaches a node."""
-        parts, delay = urlsplit(url), self._delays.client
-        return f"http://{self._address(str(parts.hostname), parts.port or 80, delay)}" if delay else url
+        if not any(self._client):
+            return url
+        parts = urlsplit(url)
+        return f"{parts.scheme}://{self._address(str(parts.hostname), parts.port or 80, *self._client)}"
 
     def flags(self, http_port: int, raft_port: int) -> list[str]:
         """Return the flags with which a node advertises its relays. Otherwise, discovery would bypass them."""
-        ports = zip(("-http-adv-addr", "-raft-adv-addr"), (http_port, raft_port), self._delays, strict=True)
-        return [f"{flag}={self._address('127.0.0.1', port, delay)}" for flag, port, delay in ports if delay]
+        ports = [("-http-adv-addr", http_port, self._client), ("-raft-adv-addr", raft_port, self._nodes)]
+        return [f"{flag}={self._address('127.0.0.1', port, *link)}" for flag, port, link in ports if any(link)]
 
     def close(self) -> None:
         """Stop all relays."""
@@ -59,9 +64,9 @@ class Links:
             with process:
                 process.kill()
 
-    def _address(self, host: str, port: int, delay: float) -> str:
+    def _address(self, host: str, port: int, delay: float, jitter: float) -> str:
         if (host, port) not in self._addresses:
-            command = [sys.executable, "-I", relay.__file__, host, str(port), str(delay)]
+            command = [sys.executable, "-I", relay.__file__, host, str(port), str(delay), str(jitter)]
             # Ctrl-C must not reach it, because the scratch tables are removed through it.
             process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
             self._processes.append(process)
