@@ -7,12 +7,19 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from bench.harness.link import Delays, milliseconds
 from tests.soak.faulty_clients import FAULTY_CLIENTS
 from tests.soak.program import Settings, run
 
 EACH_MINUTE = {"messages": 33_400, "taken-over": 4, "kills": 4, "lost-replies": 4}
 LOAD = ("--groups", "2000", "--publishers", "2", "--workers", "3", "--subscribers", "4", "--batch", "400", "--backlog",
         "8000", "--visibility", "5", "--timeout", "8", "--drain", "60")  # fmt: skip
+LINK_OPTIONS = {
+    "--rtt": "round trip between clients and nodes",
+    "--jitter": "add up to this much to --rtt, at random",
+    "--node-rtt": "round trip between nodes",
+    "--node-jitter": "add up to this much to --node-rtt, at random",
+}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -25,6 +32,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--break", dest="broken", default="", choices=["", *FAULTY_CLIENTS], help="use a faulty client")
     parser.add_argument("--each", type=int, default=5, help="require at least N faults of each kind")
     parser.add_argument("--hub", action="store_true", help="send all requests through a hub, which fails too")
+    for option, text in LINK_OPTIONS.items():
+        parser.add_argument(option, type=milliseconds, default=0, metavar="MS", help=text)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("more", nargs="*", help="more arguments of rqfast soak, after --")
     given = parser.parse_args(arguments)
@@ -40,6 +49,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         (*LOAD, *given.more),
         given.seed,
         given.hub,
+        Delays(given.rtt, given.node_rtt),
+        Delays(given.jitter, given.node_jitter),
     )
     return run(settings, _say)
 

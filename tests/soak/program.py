@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import rqfast
+from bench.harness.link import NO_DELAYS, Delays
 from rqfast.backends.hub.address import HUB_VARIABLE
 from tests.soak.faulty_clients import VARIABLE
 from tests.soak.injector import Injector
@@ -42,6 +43,8 @@ class Settings:
         arguments: more options of `rqfast soak`.
         seed: of all random choices.
         hub: whether all clients use a hub, which fails too.
+        delays: the round trips between clients and nodes, and between nodes.
+        jitter: the most that is added to these round trips at random.
     """
 
     nodes: int = 3
@@ -54,6 +57,8 @@ class Settings:
     arguments: tuple[str, ...] = ()
     seed: int = 1
     hub: bool = False
+    delays: Delays = NO_DELAYS
+    jitter: Delays = NO_DELAYS
 
 
 def run(settings: Settings, say: Say) -> int:
@@ -65,7 +70,7 @@ def run(settings: Settings, say: Say) -> int:
     folder = Path(tempfile.mkdtemp(prefix="rqfast-injected-"))
     status = BROKEN
     try:
-        with site(settings.nodes, settings.seed, settings.hub) as place:
+        with site(settings.nodes, settings.seed, settings.hub, settings.delays, settings.jitter) as place:
             status = _soak(settings, place, folder, say)
             if not settings.broken:
                 status = status or _verify(place, say)

@@ -5,10 +5,11 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
+from bench.harness.link import NO_DELAYS, Delays, Links
 from tests.cluster import Cluster, Node, free_port
 from tests.devserver import DevServer
 from tests.hub import HubProcess
@@ -27,6 +28,7 @@ class Site:
         proxies: one for each server.
         url: of all proxies, and of an address where nothing listens, as in an outdated list.
         real_url: of the servers, without the proxies.
+        links: the delay between clients and proxies.
         dice: the source of random choices.
         hub: merges the requests of all clients, None for none.
     """
@@ -35,6 +37,7 @@ class Site:
     proxies: list[Proxy]
     url: str
     real_url: str
+    links: Links
     dice: random.Random = field(default_factory=random.Random)
     hub: HubProcess | None = None
 
@@ -78,19 +81,28 @@ class Site:
 
 
 @contextmanager
-def site(nodes: int, seed: int, hub: bool = False) -> Iterator[Site]:
+def site(
+    nodes: int, seed: int, hub: bool = False, delays: Delays = NO_DELAYS, jitter: Delays = NO_DELAYS
+) -> Iterator[Site]:
     """Start this many nodes of rqlited, or a dev server for 0, and the proxies. With `hub`, also start a hub."""
     dice = random.Random(seed)
     with ExitStack() as stack:
+        # A proxy forwards one request of a connection at a time, so the clients' delay must be in front of it.
+        links = stack.enter_context(closing(Links(delays, jitter)))
         if nodes:
-            cluster = stack.enter_context(Cluster(nodes))
-            proxied = stack.enter_context(ProxiedCluster(cluster, remember=REMEMBERED))
-            url = f"{proxied.url},127.0.0.1:{free_port()}"
-            place = Site(cluster, proxied.proxies, url, cluster.url, dice)
+            raft = stack.enter_context(closing(Links(Delays(0, delays.nodes), Delays(0, jitter.nodes))))
+            cluster = stack.enter_context(Cluster(nodes, advertise=raft.flags))
+            proxies = stack.enter_context(ProxiedCluster(cluster, remember=REMEMBERED)).proxies
+            # Discovery and redirects must not lead around the delay.
+            addresses = {f"127.0.0.1:{one.upstream[1]}": urlsplit(links.url(one.url)).netloc for one in proxies}
+            for proxy in proxies:
+                proxy.addresses = addresses
+            url = f"http://{','.join(addresses.values())},127.0.0.1:{free_port()}"
+            place = Site(cluster, proxies, url, cluster.url, links, dice)
         else:
             server = stack.enter_context(DevServer())
             proxy = stack.enter_context(Proxy(server.host, server.port, remember=REMEMBERED))
-            place = Site(None, [proxy], f"http://{urlsplit(proxy.url).netloc}", server.url, dice)
+            place = Site(None, [proxy], links.url(proxy.url), server.url, links, dice)
         if hub:
             place.hub = stack.enter_context(HubProcess(place.url))
         yield place
