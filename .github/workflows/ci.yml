@@ -160,6 +160,8 @@ jobs:
           "$RQFAST_RQLITED" -version
       - run: tar -xzf dist/*.tar.gz --strip-components=1
       - run: python -m pip install "$(echo dist/*.tar.gz)[cli,test]"
+      - name: Install the proxies that tests/fault/test_proxies.py starts
+        run: sudo apt-get install -qy nginx haproxy
       - run: python -m pytest -n 3 --dist worksteal
 
   # These tests mount small file systems, which only root can do. The other jobs skip them.

@@ -63,6 +63,8 @@ jobs:
           sudo docker cp "$container:/bin/rqlited" /usr/local/bin/rqlited-next
           docker rm "$container"
       - run: python -m pip install "setuptools>=80" "Cython>=3.3,<4" ".[cli,test,harel]"
+      - name: Install the proxies that tests/fault/test_proxies.py starts
+        run: sudo apt-get install -qy nginx haproxy
       - run: python -m pytest -n 4 --dist worksteal
       - run: python -m tests.soak --minutes 20 --hub
 
