@@ -85,7 +85,7 @@ class Comparison:
         figure: str = "rate",
     ) -> None:
         """Add a row if the figure was measured for both sides."""
-        values = self._values(ours, figure), self._values(theirs, figure)
+        values = self.values(ours, figure), self.values(theirs, figure)
         if all(values):
             is_cost = figure != "rate"
             what = f"{what}: {figure}" if is_cost else what
@@ -99,12 +99,13 @@ class Comparison:
 
     def add_program(self, what: str, side: str, goal: float | None = None) -> None:
         """Add a row to the table of ordinary programs."""
-        if ours := self._values(side, "rate"):
-            theirs = self._values(LEGACY, "rate")
+        if ours := self.values(side, "rate"):
+            theirs = self.values(LEGACY, "rate")
             against, goal = (LEGACY, goal) if theirs else ("", None)
             row = Row("programs", self._server.name, what, against, PER_SECOND, ours, theirs, goal)
             row.extra = costs_of(self._costs)[side]
             self._report.add(row)
 
-    def _values(self, side: str, figure: str) -> list[float]:
+    def values(self, side: str, figure: str) -> list[float]:
+        """Return a figure of each round, or nothing if the side failed."""
         return [value for value in map(FIGURES[figure][1], self._costs.get(side, [])) if value is not None]

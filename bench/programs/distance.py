@@ -1,0 +1,41 @@
+"""Producers whose speed depends on the round trip to the node."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from typing import Any
+
+import rqfast
+
+from .job import PREFIX, TEXTS, Job
+from .orders import orders
+
+
+def publish_orders(job: Job, size: int, **options: Any) -> None:
+    """Publish orders of about `size` bytes in one call."""
+    events = orders(size, TEXTS)
+    rows = ((f"{PREFIX}{n % job.groups}", {"number": n, **events[n % TEXTS]}) for n in range(job.messages))
+    with rqfast.connect(job.url) as queue, job.timed():
+        queue.publish_many(rows, **options)
+
+
+async def publish_at_random(job: Job, rate: float) -> None:
+    """Begin `rate` calls a second at random times, as a web server does, and record how long each takes."""
+    dice = random.Random(0)
+
+    async def publish(group: str, event: dict[str, Any]) -> None:
+        start = time.perf_counter()
+        await queue.publish(group, event)
+        job.latencies.append(time.perf_counter() - start)
+
+    async with rqfast.connect_async(job.url) as queue:
+        with job.timed():
+            due = time.perf_counter()
+            async with asyncio.TaskGroup() as tasks:
+                for row in job.rows():
+                    # Each sleep ends a little late. That must not add up and lower the rate.
+                    due += dice.expovariate(rate)
+                    await asyncio.sleep(due - time.perf_counter())
+                    tasks.create_task(publish(*row))
