@@ -60,6 +60,8 @@ class LeaderFinder:
         self._config_errors: dict[str, RqfastError] = {}
         # Unusable addresses of leaders that were already logged.
         self._unusable: set[str] = set()
+        # Addresses of leaders that led to the client's database at their last check.
+        self._checked: set[str] = set()
         # A leader whose address cannot be checked without the identity, and the node that named it.
         self._unchecked: tuple[Named, str] | None = None
 
@@ -249,15 +251,22 @@ class LeaderFinder:
         if leader not in self._cluster.nodes:
             # Never send credentials there.
             return "neither the URL nor a node lists it"
+        # A known address stays in use if its node is only slow.
+        is_known = self._client.identity.is_named(leader) or leader in self._checked
+        until = asyncio.get_running_loop().time() + (QUICK_LOOKUP if is_known else FULL_LOOKUP)[1]
         checking = asyncio.create_task(self._client.identity.may_lead(leader, node))
         try:
             result = await self._client.ask_leader(leader)
             if result.unreachable or result.error is not None:
                 return result.text
-            async with asyncio.timeout(QUICK_LOOKUP[1]):
-                return "" if await checking else FOREIGN
+            async with asyncio.timeout_at(until):
+                if not await checking:
+                    self._checked.discard(leader)
+                    return FOREIGN
+            self._checked.add(leader)
+            return ""
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
-            return describe_error(error)
+            return "" if is_known else describe_error(error)
         finally:
             await cancel_tasks(checking)
 
