@@ -112,7 +112,7 @@ WHERE boot IS NOT :boot_id  -- The first process after a boot sets it.
 -- name: statistics_there
 -- rqlite runs PRAGMA optimize once a day. Statistics of a nearly empty queue later cause plans that read whole
 -- tables. So they are deleted when opening, and once an hour.
-SELECT count(*) FROM sqlite_master WHERE type='table' AND name='sqlite_stat1'
+SELECT EXISTS(SELECT 1 FROM sqlite_master WHERE type='table' AND name='sqlite_stat1')
 
 -- name: statistics_read
 -- parameters: tables
