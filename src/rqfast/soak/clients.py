@@ -125,7 +125,7 @@ def run_client(job: Job) -> None:
 
 def _run_blocking(job: Job, journal: Journal, folder: RunFolder) -> None:
     plan = job.plan
-    options = transport_options(plan.url, plan.timeout)
+    options = transport_options(plan.url, plan.timeout, opening=5)
     options["compress"] = job.compresses
     while not folder.has_signal(job.stop_signal):
         try:
@@ -442,7 +442,7 @@ class Subscriber(_Client):
 
     async def _open(self) -> AsyncTransport[Any] | None:
         plan = self._plan
-        options = transport_options(plan.url, plan.timeout)
+        options = transport_options(plan.url, plan.timeout, opening=5)
         while not self._folder.has_signal("stop"):
             try:
                 return await connect_async(plan.url, queue=plan.queue, create=False, **options)
