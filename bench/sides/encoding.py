@@ -28,7 +28,7 @@ class WithCore:
 
     def __init__(self) -> None:
         self._texts = texts_of(None)
-        self._batcher = _core.Batcher(1, MAX_ROWS, MAX_BYTES)
+        self._batcher = _core.Batcher(MAX_ROWS, MAX_BYTES)
 
     def publish(self, rows: Rows, send: Send) -> list[int]:
         make, add, seqs = _core.make_simple_publish, self._batcher.add, _core.ResultSlot()
@@ -36,7 +36,7 @@ class WithCore:
         _core.collect_results(seqs, calls, NOW)
         for call in calls:
             add(call)
-        batch = self._batcher.next_batch(0)
+        batch = self._batcher.next_batch()
         program = _core.merge(self._texts, [batch.request(self._texts, LANE, 1, WINDOW, HOLDER)])
         results, error = _core.decode_reply(send(_core.encode_program(program.statements(NOW))))
         if error or _core.slot_errors(results):

@@ -92,7 +92,7 @@ class Lane:
         self.name = uuid.uuid4().hex[:16]
         self._texts = texts
         self._number = 0
-        self._batcher = Batcher(1, MAX_ROWS, MAX_BYTES)
+        self._batcher = Batcher(MAX_ROWS, MAX_BYTES)
 
     @staticmethod
     def opening(queue: str | None, lanes: Sequence[Lane]) -> bytes:
@@ -107,7 +107,7 @@ class Lane:
             call.future = slot = ResultSlot()
             slots.append(slot)
             self._batcher.add(call)
-        batch = self._batcher.next_batch(0)
+        batch = self._batcher.next_batch()
         assert batch is not None and self._batcher.waiting() == 0
         self._number += 1
         program = merge(self._texts, [batch.request(self._texts, self.name, self._number, WINDOW, HOLDER)])

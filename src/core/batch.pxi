@@ -3,6 +3,8 @@
 MAX_CLAIM_SETS = 8
 # Runs are claim sets too, but they have their own limit.
 MAX_RUNS = 16
+# Each group has its own page of the index, and rqlite's cache has 500 pages for everything.
+MAX_CACHED_GROUPS = 400
 
 
 @cython.final
@@ -47,10 +49,10 @@ cdef class Batch:
 
     Attributes:
         since: when the database last made progress for it, on the dispatcher's clock.
-        first_passed: the number of the first call that its claims pass, because it waits or is in another batch.
+        first_passed: the number of the first call that its claims pass, because it still waits.
+        is_aside: it may well be rolled back, so later requests do not depend on it.
     """
 
-    cdef readonly int lane
     cdef readonly Py_ssize_t rows
     cdef readonly Py_ssize_t size
     cdef list acks
@@ -72,10 +74,12 @@ cdef class Batch:
     cdef bint has_dependents
     cdef public double since
     cdef readonly long long first_passed
+    cdef readonly bint is_aside
+    # The lowest number among its messages.
+    cdef long long first_made
 
-    def __init__(self, int lane=0):
-        self.lane = lane
-        self.first_passed = LLONG_MAX
+    def __init__(self):
+        self.first_passed = self.first_made = LLONG_MAX
         self.acks = []
         self.others = []
         self.publishes = []
@@ -187,7 +191,7 @@ cdef class Batch:
         else:
             return []
         # A constraint that is checked by the commit names no statement.
-        return found or guarded
+        return found or [one for one in guarded if one.stream is None]
 
     def reject_claims(self, error):
         """Fail the claims. Leases that still arrive for them are unclaimed."""
@@ -302,6 +306,7 @@ cdef class Batch:
     cdef int add_publish(self, Publish call, bint seen=False) except -1:
         # `seen`: its group is in the batch.
         self.publishes.append(call)
+        self.first_made = min(self.first_made, call.made)
         call.is_sent = True
         if call.dedup_id is not None:
             self.dedup_ids.add(call.dedup_id)
@@ -332,6 +337,18 @@ cdef class Batch:
         if transaction._has_own_result():
             self.rows += 1
         self.size = size
+        return 0
+
+    cdef int sort_by_group(self) except -1:
+        # Put the messages of each group next to each other, if a node would otherwise write their page once for each.
+        cdef Publish call
+        cdef Py_ssize_t groups = len(self.publish_groups)
+        if self.has_options or self.transactions or not MAX_CACHED_GROUPS < groups <= len(self.publishes) // 2:
+            return 0
+        cdef dict by_group = {group: [] for group in self.publish_groups}
+        for call in self.publishes:
+            (<list>by_group[call.group]).append(call)
+        self.publishes = [call for calls in by_group.values() for call in <list>calls]
         return 0
 
     cdef ClaimSet set_for(self, Claim call):

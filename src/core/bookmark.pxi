@@ -28,7 +28,7 @@ cdef str _digest_text(uint64_t digest):
 
 @cython.final
 cdef class Bookmark:
-    """The position of an import. Its rows go to the batcher as one transaction at a time, which also moves the position.
+    """The position of an import. Its rows in a batch form a transaction, which also moves the position.
 
     Args:
         skipped, stored: how many rows the queue has, and their digest. It is "" if there are none.
@@ -42,9 +42,6 @@ cdef class Bookmark:
     cdef str prune
     # The digest of the rows that were read.
     cdef uint64_t read
-    # The rows that the batcher has got, and the transaction before them.
-    cdef object ready
-    cdef Transaction chunk
 
     def __init__(self, str name not None, Py_ssize_t skipped, str stored not None, str step not None, str prune not None):
         self.name = name
@@ -53,7 +50,6 @@ cdef class Bookmark:
         self.step = step
         self.prune = prune
         self.read = FNV_OFFSET
-        self.ready = deque()
 
     @property
     def matches(self):
@@ -76,32 +72,14 @@ cdef class Bookmark:
         self.read = _add_field(digest, b"", 0)
         return 0
 
-    cdef Transaction _next_chunk(self, Py_ssize_t max_rows, Py_ssize_t max_size):
-        # Return the next rows, or None if there are none or the last ones are still on their way.
-        cdef list rows = []
-        cdef Py_ssize_t size = 0
-        cdef Publish row
-        if self.chunk is not None or not self.ready or (<Publish>self.ready[0])._is_abandoned():
-            return None
-        while self.ready and len(rows) < max_rows and (not rows or size + (<Publish>self.ready[0]).size <= max_size):
-            row = self.ready.popleft()
-            rows.append(row)
-            size += row.size
-        statements = [(IMPORT_STEP, [self.step, _json([self.name, self.stored, row.pos, _digest_text(row.digest)])])]
-        if row.pos - len(rows) == self.skipped:
+    cdef Transaction _chunk(self, list rows, Py_ssize_t size):
+        # Return the transaction for consecutive rows with this many bytes.
+        cdef Publish first = rows[0], last = rows[-1]
+        cdef bint is_first = first.pos == self.skipped + 1
+        earlier = self.stored if is_first else _digest_text(first.earlier_digest)
+        statements = [(IMPORT_STEP, [self.step, _json([self.name, earlier, last.pos, _digest_text(last.digest)])])]
+        if is_first:
             statements.append(("import_prune", [self.prune]))
-        self.chunk = Transaction([], rows, statements)
-        self.chunk.stream, self.chunk.made, self.chunk.deadline = row.stream, row.made, INFINITY
-        self.chunk.size = size
-        return self.chunk
-
-    cdef int _on_chunk_ended(self) except -1:
-        # If it has failed, the stream has stopped.
-        self.stored = _digest_text((<Publish>self.chunk.publishes[-1]).digest)
-        self.chunk = None
-        return 0
-
-    cdef int _take_back_chunk(self) except -1:
-        self.ready.extendleft(reversed(self.chunk.publishes))
-        self.chunk = None
-        return 0
+        cdef Transaction chunk = Transaction([], rows, statements)
+        chunk.stream, chunk.size = first.stream, size
+        return chunk

@@ -151,14 +151,14 @@ cdef class ResultList:
 
 @cython.final
 @cython.freelist(2048)
-cdef class GroupLane:
-    """A group with waiting or sent operations. All of them use one lane, which keeps their order."""
+cdef class GroupState:
+    """What a batcher knows of a group that has waiting or sent operations."""
 
     cdef str group
-    cdef int lane
     cdef Py_ssize_t count
-    cdef Py_ssize_t unassigned
-    cdef long long batch_number
+    cdef Py_ssize_t in_backlog
+    # The `BatchFiller` that has noted the other fields.
+    cdef long long filling
     cdef int phase
     cdef bint closed
     # The last settlement that is not an ack (-1: none). A reference to the object itself would be a cycle.
@@ -180,12 +180,13 @@ cdef class Operation:
     cdef public object future
     cdef public double deadline
     cdef int kind
-    cdef GroupLane group_lane
+    cdef GroupState group_state
     cdef ResultList many
     cdef Py_ssize_t pos
     cdef bint is_resolved
     cdef long long sequence
     cdef bint in_transaction
+    cdef bint is_behind_messages
     cdef Stream stream
     cdef readonly long long made
     cdef readonly bint is_sent
@@ -261,7 +262,7 @@ cdef class Operation:
     cdef bint _is_late(self, double now, double grace) except -1:
         # No message is late before `grace`, because the time that it waits for others does not count.
         cdef bint is_due = self.deadline <= now or self._is_given_up()
-        return is_due and (grace <= now or not (self.stream is not None or self._only_publishes()))
+        return is_due and (grace <= now or not (self.stream is not None or self.is_behind_messages or self._only_publishes()))
 
     cdef bint _only_publishes(self) except -1:
         return self.kind == IS_PUBLISH
@@ -315,12 +316,10 @@ cdef class Publish(Operation):
     cdef readonly double expires
     cdef readonly Py_ssize_t size
     cdef Settlement ack
-    # The earlier publish with its key that it must not overtake, and the number of its own batch. -1: it has ended.
-    cdef Publish follows
-    cdef long long batch_number
-    # A row of `publish_many` has no future. It keeps its result, and the digest of the rows up to it.
+    # A row of `publish_many` has no future. It keeps its result, and the digests of the rows before it and up to it.
     cdef object seq
     cdef bint is_duplicate
+    cdef uint64_t earlier_digest
     cdef uint64_t digest
 
     def __cinit__(self):
@@ -502,7 +501,7 @@ cdef class Claim(Operation):
 
     cdef bint _is_late(self, double now, double grace) except -1:
         # The time that it waits for messages does not count while they make progress.
-        return self.deadline <= now and (grace <= now or not self.is_held)
+        return self.deadline <= now and (grace <= now or not (self.is_held or self.is_behind_messages))
 
     cdef int _succeed(self, object value) except -1:
         self.ack = None
@@ -548,7 +547,7 @@ cdef inline void _preload_operations(list calls, Py_ssize_t at) noexcept:
     preload(<char*>call + 128)
     call = borrowed_item(calls, at + LOOK_AHEAD)
     preload(<PyObject*>(<Operation>call).future)
-    preload(<PyObject*>(<Operation>call).group_lane)
+    preload(<PyObject*>(<Operation>call).group_state)
     if (<Operation>call).kind == IS_PUBLISH:
         preload(<PyObject*>(<Publish>call).group)
         preload(<PyObject*>(<Publish>call).data)

@@ -48,6 +48,8 @@ cdef class RowStream(Stream):
     cdef bint has_gap
     cdef bint has_dropped_rest
     cdef set fences
+    # The fences of earlier calls that were lifted while it ran, by group.
+    cdef dict inherited
     # Its rows fail because the program wants that, or because another import stores them.
     cdef bint sets_no_fences
 
@@ -62,6 +64,8 @@ cdef class RowStream(Stream):
         self.seqs = array("q")
         self.unsent = []
         self.fences = set()
+        self.inherited = {}
+        self.streams.running[self] = _calls_made
 
     @property
     def has_room(self):
@@ -100,6 +104,7 @@ cdef class RowStream(Stream):
         """Stop waiting for the rows in flight, and note that the program gets the result."""
         cdef Operation call
         cdef Fence fence
+        self.streams.running.pop(self, None)
         self.cancel()
         for call in self.calls.to_list():
             if not call._is_abandoned():
@@ -111,18 +116,20 @@ cdef class RowStream(Stream):
 
     cdef bint _put(self, object row) except -1:
         cdef Publish call
+        cdef uint64_t earlier
         if self.bookmark is None:
             call = self._message(row if self.add_headers is None else self.add_headers(row))
         else:
             # The headers of hooks, such as the id of a trace, differ from run to run.
             call = self._message(row)
+            earlier = self.bookmark.read
             self.bookmark._read(call)
             if self.taken < self.bookmark.skipped:
                 self.taken += 1
                 return self.taken == self.bookmark.skipped or self.taken % self.max_rows == 0
             if self.add_headers is not None:
                 call = self._message(self.add_headers(row))
-            call.digest = self.bookmark.read
+            call.earlier_digest, call.digest = earlier, self.bookmark.read
         if self.compress:
             # The digest has the plain event, so an import can continue with or without the option.
             call.compress()

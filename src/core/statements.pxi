@@ -77,6 +77,10 @@ cdef class StatementTexts:
         """True if the client knows that the database has the objects of sql/queue/lines.sql."""
         return self.state.has_line_objects
 
+    @has_line_objects.setter
+    def has_line_objects(self, bint value):
+        self.state.has_line_objects = value
+
 
 cdef class StatementList:
     """Statements with their parameters, in the order in which a transaction runs them."""

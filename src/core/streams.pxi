@@ -35,8 +35,10 @@ cdef class Fence:
     """A failed message of a group. Messages of the group fail too if they were made after it and before `lifted_at`.
 
     Its `owners` are the streams whose messages have failed. Each keeps it in `unseen` until it has got the error.
+    `earlier` is the lifted fence that it has replaced, as long as a message behind that one can come back from a batch.
     """
 
+    cdef Fence earlier
     cdef str group
     cdef object error
     cdef long long made
@@ -73,7 +75,7 @@ cdef class Streams:
         count: how many calls in the background have not ended.
         oldest: none of these calls has a smaller number.
         failures: those of all calls in the background.
-        had_fences: a message in the background has failed at some time.
+        had_fences: a stream has kept a fence of its own at some time.
     """
 
     cdef Py_ssize_t max_count
@@ -88,6 +90,8 @@ cdef class Streams:
     cdef readonly bint had_fences
     cdef dict fences
     cdef object lifted
+    # Each running `publish_many`, with the number of the last call before it.
+    cdef dict running
     # Calls that wait in the batcher may have to fail.
     cdef bint has_news
 
@@ -100,6 +104,7 @@ cdef class Streams:
         self.failures = Failures()
         self.fences = {}
         self.lifted = deque()
+        self.running = {}
 
     @property
     def has_room(self):
@@ -129,6 +134,11 @@ cdef class Streams:
         if fence.lifted_at == LLONG_MAX:
             fence.lifted_at = _calls_made + 1
             self.lifted.append(fence)
+            # These calls were made before the program saw the error, although their next rows are not.
+            for stream, made in self.running.items():
+                if fence.made <= made:
+                    (<RowStream>stream).inherited[fence.group] = fence
+                    self.had_fences = True
         return 0
 
     cdef Fence _fence(self, Publish call, object error):
@@ -138,16 +148,18 @@ cdef class Streams:
             fence = Fence.__new__(Fence)
             fence.group, fence.error, fence.made, fence.lifted_at = call.group, _copy(error), call.made, LLONG_MAX
             fence.is_background, fence.owners = call.stream.is_background, set()
+            fence.earlier = self.fences.get(call.group)
             self.fences[call.group] = fence
         fence.made = min(fence.made, call.made)
         self.has_news = True
         return fence
 
-    cdef int _forget_fences(self, Operation call) except -1:
+    cdef int _forget_fences(self, long long made) except -1:
         # Calls arrive in their order. So once a later one is here, a lifted fence has stopped all that it must.
         cdef Fence fence
-        while self.lifted and (<Fence>self.lifted[0]).lifted_at <= call.made:
+        while self.lifted and (<Fence>self.lifted[0]).lifted_at <= made:
             fence = self.lifted.popleft()
+            fence.earlier = None
             if self.fences.get(fence.group) is fence:
                 del self.fences[fence.group]
         return 0
@@ -166,7 +178,11 @@ cdef class Streams:
             fence = None if call.stream is None else call.stream.unseen.get(publish.group)
             if fence is None or publish.made < fence.made:
                 fence = self.fences.get(publish.group)
-                if fence is None or not fence._stops(publish.made):
+                while fence is not None and not fence._stops(publish.made):
+                    fence = fence.earlier
+                if fence is None and type(call.stream) is RowStream:
+                    fence = (<RowStream>call.stream).inherited.get(publish.group)
+                if fence is None:
                     continue
             if call.stream is None:
                 # Its caller waits, and gets the error now. It can be any of the owners.

@@ -66,7 +66,7 @@ cdef class Submitter:
         self.checked_loop = None
 
     def start(self, Operation call not None):
-        """Add an operation. If a lane is free, it is sent by the end of this loop iteration."""
+        """Add an operation. If the window has room, it is sent by the end of this loop iteration."""
         self._start(call)
 
     def start_all(self, calls):
@@ -159,7 +159,7 @@ cdef class Submitter:
         if not 0 < seconds < INFINITY:
             return None
         if lease is None:
-            if not self.batcher._has_waiting() and not self.can_claim_now(level):
+            if not self.batcher.waiting() and not self.can_claim_now(level):
                 return None
         elif type(lease) is not Lease:
             return None

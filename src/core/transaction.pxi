@@ -56,7 +56,6 @@ cdef class Transaction(Operation):
     cdef readonly bint exclusive
     cdef readonly Py_ssize_t size
     cdef readonly list notifies
-    cdef set groups
     # The names of its statements in the last request.
     cdef list names
 
@@ -76,16 +75,13 @@ cdef class Transaction(Operation):
         self.notifies = notifies or []
         self.guarded = bool(statements) or len(settlements) > 1
         self.exclusive = reader is not None
-        self.groups = set()
         for settlement in settlements:
             settlement.in_transaction = True
-            self.groups.add(settlement.lease.group_id)
             self.size += settlement._size()
         for publish in publishes:
             publish.in_transaction = True
             if settlements and not self.guarded:
                 publish.ack = settlements[0]
-            self.groups.add(publish.group)
             self.size += publish.size
         for _, statement in statements:
             for value in statement:

@@ -22,8 +22,8 @@ cdef class Unfinished:
             if call.kind == IS_ADMIN:
                 self.first_admin = min(self.first_admin, call.made)
             elif call.kind == IS_TRANSACTION:
-                for group in (<Transaction>call).groups:
-                    self._add(group, call.made)
+                for part in _parts(call):
+                    self._add(_group_of(part), call.made)
             else:
                 self._add(_group_of(call), call.made)
 

@@ -128,10 +128,10 @@ def test_publish_many_of_which_one_half_waits_and_the_other_is_in_flight(one: Fa
             await transport.publish("y", "before")
             proxy = await asyncio.to_thread(lambda: one.proxy)
             blocked = proxy.delay(match=contains("blocker"), reply=True)
-            stalled = proxy.stall(contains("half one"))
+            stalled = proxy.stall(contains("half one"), count=None)
             blocker = transport.publish("y", "blocker")
             await asyncio.to_thread(blocked.wait)
-            # These two fill the batch, so the second half waits. Then a call for the same lane follows.
+            # These two fill the batch, so the second half waits. Then another call follows.
             beside = transport.publish("x", "beside")
             many = transport.publish_many([(GROUP, "half one"), (GROUP, "half two")])
             await asyncio.to_thread(stalled.wait)
@@ -174,21 +174,28 @@ def test_acks_of_which_one_waits_in_line_and_the_other_is_out(
 ) -> None:
     """One settlement was not applied, but the other may be."""
     q = coloured
-    view = q.open(timeout=0.6)
-    view.publish_many([("in line", 1), ("out", 2)])
-    leases = view.claim_many("w", 60, 2)
+    other, view = q.open(), q.open(timeout=2, max_batch=1)
+    other.publish_many([("in line", 1), ("out", 2)])
+    leases = other.claim_many("w", 60, 2)
     leases.sort(key=lambda lease: lease.group_id, reverse=not in_line_first)
-    blocked = q.proxy.stall(contains("blocker"), delivered=False, count=None)
-    blocker = pool.submit(answer, view.publish, "in line", "blocker")
-    blocked.wait()
+    # All calls collect behind an operating call. Then one ack goes first, and the other stays behind its group.
+    gate = q.proxy.delay(match=contains("the gate"), reply=True)
+    pool.submit(answer, view.pause, "the gate")
+    gate.wait()
+    q.proxy.stall(contains("blocker"), delivered=False, count=None)
+    for _ in range(10):
+        view.publish_soon("in line", "blocker")
     if not answered:
         q.proxy.stall(contains("out"), count=None)
-    error = answer(SETTLE[settle], view, leases)
-    ends({"blocker": blocker})
+    settled = pool.submit(answer, SETTLE[settle], view, leases)
+    wait_for([settled], 0.5)
+    gate.release()
+    error = settled.result(SECONDS)
     q.proxied.clear()
     view.publish("out", "after")
     assert isinstance(error, rqfast.OutcomeUnknown)
     assert [group for (group,) in rows(q, "group_id")].count("out") == 1
+    assert ("1",) in map(tuple, rows(q, "event"))
 
 
 # -- in time -----------------------------------------------------------------------------------------------

@@ -63,7 +63,7 @@ class Client:
         self.lanes = [Lane(f"{name}{number}") for number in range(lanes)]
         # Numbers the single calls in a file. It is not in the database.
         self.single = Lane(f"{name}s")
-        self.batcher = Batcher(lanes, max_rows, 1 << 20)
+        self.batcher = Batcher(max_rows, 1 << 20, overlaps=lanes > 1)
         # Operations of each group, in the order in which they were added.
         self.made: defaultdict[str, list[Operation]] = defaultdict(list)
         # All unfinished operations, in the same order.

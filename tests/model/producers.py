@@ -13,8 +13,6 @@ from rqfast.errors import OutcomeUnknown, PublishIncomplete, RqfastError
 
 VISIBILITY = 3000
 GROUPS = "abc"
-# A known bug. An import passes another task's failed message if that task sees the error after the import has begun.
-IMPORT_GAP = "gap before an import"
 # The database logs what it has committed, because handled messages leave the queue.
 LOGS = """
 CREATE TABLE inserts(id, seq);
@@ -60,6 +58,7 @@ class Producers:
         self.queue, self.scenario, self.dice, self.result = queue, scenario, dice, result
         self.loop, self._ticks, self._ids = asyncio.get_running_loop(), itertools.count(), itertools.count()
         self.calls, self.futures, self.is_closing = [], [], False
+        self._open = {}
 
     def row(self, group=None, flaw=None):
         text = "poison" * (flaw == "poison") + "x" * self.scenario.size
@@ -67,6 +66,9 @@ class Producers:
 
     def start(self, kind, rows, function, **details):
         """Make a call, and return a future of its record. That future never fails."""
+        # A call can have ended in this iteration of the loop, before its callback runs.
+        for done in [future for future in self._open if future.done()]:
+            self._open[done](done)
         tick, since = next(self._ticks), self.loop.now
         call = Call(kind, asyncio.current_task().number, tick, rows, **{"ordered": tick} | details)
         self.calls.append(call)
@@ -74,6 +76,8 @@ class Producers:
         ended = self.loop.create_future()
 
         def finish(future):
+            if self._open.pop(future, None) is None:
+                return
             self._read(call, future)
             call.ended = next(self._ticks)
             self.result.latencies.append((kind, self.loop.now - since))
@@ -85,7 +89,8 @@ class Producers:
         except RqfastError as error:
             future = self.loop.create_future()
             future.set_exception(error)
-        future.add_done_callback(finish)
+        self._open[future] = finish
+        future.add_done_callback(lambda _: finish(future))
         if kind in ("publish", "many", "import", "claim") and self.dice.random() < self.scenario.cancel:
             self.loop.call_later(self.dice.uniform(0, 3) * self.scenario.round_trip, future.cancel)
         self.futures.append(ended)
@@ -124,18 +129,18 @@ class Producers:
             if flush.error is None and (not was_done or isinstance(call.error, Exception)):
                 self.result.broken.append(f"flush returned without a commit of {call}")
 
-    def many(self, rows):
-        def source(call):
-            yield from rows
-            call.ordered = next(self._ticks)
+    def _source(self, call):
+        yield from call.rows
+        call.ordered = next(self._ticks)
 
-        return self.start("many", rows, lambda call: self.queue.publish_many(source(call)), ordered=math.inf)
+    def many(self, rows):
+        return self.start("many", rows, lambda call: self.queue.publish_many(self._source(call)), ordered=math.inf)
 
     async def resume(self, rows):
         name = f"import-{rows[0][1][0]}"
         for attempt in itertools.count():
             call = await self.start(
-                "import", rows, lambda _: self.queue.publish_many(rows, resume=name), ordered=math.inf
+                "import", rows, lambda call: self.queue.publish_many(self._source(call), resume=name), ordered=math.inf
             )
             if call.error is None or self.is_closing or (attempt and "poison" in repr(rows)):
                 return
@@ -175,6 +180,30 @@ class Producers:
         await asyncio.sleep(self.scenario.round_trip / 2)
         rows = [self.row("a")]
         await self.loop.create_task(self.resume(rows))
+
+    async def _next_to_import(self, call):
+        """Make a call four times in each round trip while an import runs."""
+        running = self.loop.create_task(self.resume([self.row("a") for _ in range(self.scenario.count)]))
+        for _ in range(40):
+            await asyncio.sleep(self.scenario.round_trip / 4)
+            call()
+        await running
+
+    async def failures_next_to_import(self):
+        await self._next_to_import(lambda: self.publish(("b", [next(self._ids), ""]), "bad"))
+
+    async def publishes_next_to_import(self):
+        await self._next_to_import(lambda: self.publish(("b", [next(self._ids), ""])))
+
+    async def ack_behind_import(self):
+        await self.queue.purge("warm-up")
+        await self.publish(self.row("a"))
+        claim = await self.start("claim", [], lambda _: self.queue.claim("worker", VISIBILITY))
+        running = self.loop.create_task(self.resume([self.row("a") for _ in range(self.scenario.count)]))
+        await asyncio.sleep(4 * self.scenario.round_trip)
+        ack = await self.start("ack", [], lambda _: self.queue.ack(claim.value))
+        ack.value = claim.value
+        await running
 
     async def mixed(self):
         """Make random calls. Several tasks run this at once."""
@@ -258,12 +287,12 @@ def check_order(calls, seqs):
         for (a, early), (b, late) in itertools.permutations(messages, 2):
             if b not in seqs or not (a < b if early is late else early.ordered < late.began):
                 continue
-            if seqs.get(a, 0) > seqs[b]:
+            # The rows of a repeated import have the place of the call that stores them.
+            if seqs.get(a, 0) > seqs[b] and (early is late or early is last_calls[a]):
                 yield f"order: message {b} of {late} has overtaken {a} of {early}"
             stops_group = early.kind in ("background", "many") and isinstance(early.error, Exception)
             if a not in seqs and (early is late or (stops_group and not saw_error(early, last_calls[b], group))):
-                rule = IMPORT_GAP if late.kind == "import" and late.task != early.task else "gap"
-                yield f"{rule}: message {b} of {late} is stored without {a} of {early}"
+                yield f"gap: message {b} of {late} is stored without {a} of {early}"
 
 
 def check_errors(calls, scenario, faults):

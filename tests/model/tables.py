@@ -115,6 +115,7 @@ class Tables:
             self.whole("seq,name,result,done_at", "steps", "seq,name"),
         ]
         lanes = [[lane.name, lane.number, lane.at] for client in self.clients.values() for lane in client.lanes]
+        lanes.sort()
         expected: list[list[Row]] = [
             [list(vars(message).values()) for _, message in sorted(oracle.messages.items())],
             [_group_row(name, one) for name, one in sorted(oracle.groups.items())],

@@ -134,9 +134,9 @@ class History:
         inside: Any = self.queue
         claim = Claim("w", 30.0, 0, 9, True, True, runs=3, depth=3)
         claim.future = ResultSlot()
-        batcher = Batcher(1, 100, 10_000)
+        batcher = Batcher(100, 10_000)
         batcher.add(claim)
-        batch, database = batcher.next_batch(0), inside._dispatcher._database
+        batch, database = batcher.next_batch(), inside._dispatcher._database
         database.resolve(batch, database.run(batch))
         self._took_runs(claim.future.leases(), 30.0)
 

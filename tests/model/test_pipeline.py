@@ -12,7 +12,6 @@ import pytest
 from tests.model import pipeline
 from tests.model.network import FAULTS, PROXIES
 from tests.model.pipeline import PROGRAMS, Scenario, random_scenario
-from tests.model.producers import IMPORT_GAP
 from tests.selection import RUN_ALL
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
@@ -33,8 +32,7 @@ def play():
 
 def passes(play, scenario):
     result = play(scenario)
-    broken = [line for line in result.broken if not line.startswith(IMPORT_GAP)]
-    assert not broken, "\n".join([repr(scenario), *broken[:5], *result.trace[-200:]])
+    assert not result.broken, "\n".join([repr(scenario), *result.broken[:5], *result.trace[-200:]])
     return result
 
 
@@ -77,7 +75,6 @@ def test_random_seeds(play, first):
         passes(play, random_scenario(seed))
 
 
-@pytest.mark.xfail(strict=True, reason="a known bug, which `passes` ignores until it is fixed")
 def test_an_import_stops_behind_a_message_that_fails_after_it_has_begun(play):
     assert not play(Scenario(program="import_behind_poison")).broken
 
@@ -91,3 +88,60 @@ def test_the_model_notices_a_database_that_accepts_any_number(play):
     rewrite = partial(re.sub, r"=(\?\d*)-1 THEN", r"<=\1 THEN")
     result = play(Scenario(faults={12: ("reply cut", 0)}, rewrite=rewrite))
     assert any(line.startswith("twice") for line in result.broken)
+
+
+@sizes
+@pytest.mark.parametrize("check", ["?5", "n>=?5"], ids=["no check", "any later request counts"])
+def test_the_model_notices_a_weaker_check_of_the_previous_request(play, size, check):
+    """The second request is given up, and a copy of the third arrives at some time after that."""
+    faults = [{2: ("413", 0), 3: ("doubled", n / 25)} for n in range(1, 8)]
+    scenarios = [partial(Scenario, size=size, faults=one) for one in faults]
+    for scenario in scenarios:
+        passes(play, scenario())
+    assert any(play(scenario(rewrite=partial(re.sub, r"n=\?5", check))).broken for scenario in scenarios)
+
+
+@pytest.mark.parametrize("seed", [102])
+def test_seeds_that_have_found_a_fault(play, seed):
+    passes(play, random_scenario(seed))
+
+
+def seconds(result, kind):
+    return [seconds for its_kind, seconds in result.latencies if its_kind == kind]
+
+
+@sizes
+@pytest.mark.parametrize("program", ["many", "import", "soon"])
+def test_the_window_follows_the_round_trip(play, program, size):
+    scenario = partial(Scenario, program=program, size=size, count=100)
+    near, far = passes(play, scenario(round_trip=0.001)), passes(play, scenario())
+    assert near.max_in_flight == 2 and far.max_in_flight >= 6
+    assert bool(far.pipelined) == bool(size) and not far.refusals
+
+
+def test_large_requests_do_not_pile_up_before_a_slow_node(play):
+    result = passes(play, Scenario(program="publishes_next_to_import", size=400_000, count=30, per_byte=4e-7))
+    # A request takes 0.32 seconds, and the import has fifteen.
+    assert max(seconds(result, "publish")) < 4 * 0.32
+
+
+def test_a_publish_passes_the_rows_of_an_import(play):
+    result = passes(play, Scenario(program="publishes_next_to_import", size=3000, count=1000, max_batch=8))
+    assert max(seconds(result, "publish")) < 3 * 0.08
+
+
+def test_a_caller_who_always_fails_leaves_an_import_its_rate(play):
+    scenario = partial(Scenario, size=3000, count=1000, max_batch=8)
+    alone, disturbed = (passes(play, scenario(program=one)) for one in ("import", "failures_next_to_import"))
+    assert seconds(disturbed, "import")[0] < 1.4 * seconds(alone, "import")[0]
+
+
+def test_an_ack_does_not_time_out_behind_the_messages_of_its_group(play):
+    result = passes(play, Scenario(program="ack_behind_import", size=9000, count=80, per_byte=2e-5))
+    assert seconds(result, "ack")[0] > 10
+
+
+@pytest.mark.parametrize("proxy", PROXIES)
+def test_a_client_stops_pipelining_through_a_proxy_that_cannot_take_it(play, proxy):
+    result = passes(play, Scenario(size=9000, count=200, proxy=proxy, per_commit=0.02))
+    assert 0 < result.pipelined < 20

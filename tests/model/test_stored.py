@@ -82,9 +82,9 @@ class Twins:
 
     def compare(self, call):
         call.future = ResultSlot()
-        batcher = Batcher(1, 10, 10_000)
+        batcher = Batcher(10, 10_000)
         batcher.add(call)
-        batch, texts = batcher.next_batch(0), StatementTexts(STATEMENTS.queue, False)
+        batch, texts = batcher.next_batch(), StatementTexts(STATEMENTS.queue, False)
         self.number += 1
         request = batch.request(texts, "twin", self.number, 0, "w")
         now = self.clock.now - self.choose.choice((0, 0, 5))

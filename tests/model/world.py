@@ -214,10 +214,11 @@ class World(Judge):
         return [call for call in calls if isinstance(call, AdminOperation)]
 
     def _take(self, client: Client, now: float, tidy: int | None) -> list[Flight]:
-        """Let each lane take a batch. All are in flight together, and the last one arrives first."""
+        """Take the batches that can be applied next, on the lanes in turn. One that was set aside is overtaken."""
         flights = []
-        for number, lane in enumerate(client.lanes):
-            batch = client.batcher.next_batch(number)
+        client.lanes.reverse()
+        for lane in client.lanes:
+            batch = client.batcher.next_batch() if all(one.batch.is_aside for one in flights) else None
             if batch is not None:
                 batch.cleanup_priority = tidy
                 flights.insert(0, Flight(client, lane, batch, now))

@@ -133,10 +133,10 @@ def claims_ahead(queue: Queue, counted: Counted) -> None:
     queue.publish_many((group, "x" * 90_000) for group in groups)
     claim = Claim("w", VISIBILITY, 0, 200, True, group_filter=("prefix", '["b/large/","b/large0"]'))
     claim.is_ahead, claim.future = True, ResultSlot()
-    batcher = Batcher(1, 1000, 10_000)
+    batcher = Batcher(1000, 10_000)
     batcher.add(claim)
     with counted("claim ahead"):
-        inside._dispatcher._database.run(batcher.next_batch(0))
+        inside._dispatcher._database.run(batcher.next_batch())
     for group in groups:
         queue.release(group)
         queue.purge(group)
@@ -152,9 +152,9 @@ def runs(queue: Queue, counted: Counted) -> None:
     def claim_runs() -> tuple[Claim, Batch]:
         claim = Claim("w", VISIBILITY, 0, 8, True, True, ("list", json.dumps(groups)), runs=2, depth=3)
         claim.future = ResultSlot()
-        batcher = Batcher(1, 100, 10_000)
+        batcher = Batcher(100, 10_000)
         batcher.add(claim)
-        return claim, batcher.next_batch(0)
+        return claim, batcher.next_batch()
 
     # A limit may allow only one run, and keep its place for a moment for the groups in front.
     for _ in range(3):
@@ -206,11 +206,11 @@ def through_a_hub(queue: Queue, counted: Counted) -> None:
     database = inside._dispatcher._database
 
     def request(*operations: Operation[Any]) -> Request:
-        batcher = Batcher(1, 100, 10_000)
+        batcher = Batcher(100, 10_000)
         for operation in operations:
             operation.future = ResultSlot()
             batcher.add(operation)
-        made: Request = database.request(batcher.next_batch(0), database.add_lane(), 1)
+        made: Request = database.request(batcher.next_batch(), database.add_lane(), 1)
         return made
 
     requests = [request(Settlement(_lost_lease(queue), ACK), Claim(name, VISIBILITY, 0, 1, True)) for name in "vw"]
@@ -231,13 +231,14 @@ def stored_procedures(queue: Queue, counted: Counted) -> None:
     database = inside._dispatcher._database
 
     def run(name: str, operation: Operation[Any]) -> None:
-        batcher = Batcher(1, 100, 10_000)
+        batcher = Batcher(100, 10_000)
         operation.future = ResultSlot()
         batcher.add(operation)
-        request = database.request(batcher.next_batch(0), database.add_lane(), 1)
+        request = database.request(batcher.next_batch(), database.add_lane(), 1)
         program = shortest_program(StatementTexts(database.statements.queue, False), request, 0.0)
+        follow = [database.statements.queue["lane_follow"], request.lane, 0, 1, request.lane, 0]
         with counted(name):
-            database._transaction(program.statements(database.clock.now()))
+            database._transaction([follow, *program.statements(database.clock.now())])
 
     # This creates the index of the prefix.
     claims(queue, counted, prefix="b/")

@@ -22,6 +22,7 @@ from rqfast._core import (
     Transaction,
     make_publish,
 )
+from rqfast.errors import TransactionRefused
 
 GROUPS = "abc"
 LIMIT = 500
@@ -39,7 +40,7 @@ additions = st.one_of(
     ),
 )
 steps = st.lists(
-    st.one_of(additions, additions, st.tuples(st.just("take"), st.integers(0, 2)), st.tuples(st.just("end"))),
+    st.one_of(additions, additions, st.tuples(st.just("take")), st.tuples(st.sampled_from(["end", "refuse"]))),
     max_size=60,
 )
 
@@ -47,16 +48,15 @@ steps = st.lists(
 class Run:
     """A batcher, its input, and the operations that took effect."""
 
-    def __init__(self, lanes: int, max_rows: int, many: int, put_back: bool) -> None:
-        self.batcher = Batcher(lanes, max_rows, 1 << 20, many)
-        self.lanes = lanes
-        self.flight: dict[int, Batch] = {}
+    def __init__(self, window: int, max_rows: int) -> None:
+        self.batcher = Batcher(max_rows, 1 << 20, overlaps=window > 1)
+        self.window = window
+        self.flight: list[Batch] = []
         # By the id() of an operation: when it was made, and for which groups (None: for all).
         self.made: dict[int, tuple[int, set[str] | None]] = {}
         self.calls: list[Operation] = []
         self.done: list[Operation] = []
         self.seqs = 0
-        self._put_back = put_back
 
     def add(self, kind: str, *how: Any) -> None:
         call: Operation
@@ -95,11 +95,8 @@ class Run:
         self.calls.append(call)
         return call
 
-    def take(self, lane: int) -> None:
-        lane %= self.lanes
-        if lane in self.flight or not self.batcher.has_work(lane):
-            return
-        batch = self.batcher.next_batch(lane)
+    def take(self) -> None:
+        batch = self.batcher.next_batch() if len(self.flight) < self.window else None
         if batch is None:
             return
         calls = batch.calls()
@@ -107,26 +104,31 @@ class Run:
             assert len(calls) == 1 and not self.flight, "an operating call goes alone"
         if batch.exclusive:
             assert not any(isinstance(call, Claim) for call in calls)
-        if self._put_back and self.lanes == 1 and len(self.done) % 3 == 0:
-            self._put_back = False
-            self.batcher.put_back(batch)
-            return
-        self.flight[lane] = batch
+        self.flight.append(batch)
 
-    def end(self, lane: int | None = None) -> None:
+    def end(self) -> None:
+        """Apply the first batch, or one that overtakes a batch that was set aside."""
         if not self.flight:
             return
-        batch = self.flight.pop(min(self.flight) if lane is None else lane)
+        batch = self.flight.pop(self.flight[0].is_aside and len(self.flight) > 1)
         self.done += [call for call in batch.calls() if id(call) in self.made]
         self.batcher.finish(batch)
 
+    def refuse(self, error: Exception) -> None:
+        """Roll back the first batch, and those that depend on it."""
+        count = 1 if self.flight and self.flight[0].is_aside else len(self.flight)
+        for place in range(count):
+            batch = self.flight.pop(0)
+            if place or not self.batcher.separate(batch, error):
+                self.batcher.put_back(batch)
+
     def finish(self) -> None:
-        for turn in range(LIMIT):
-            for lane in range(self.lanes):
-                self.take(lane)
+        for _ in range(LIMIT):
+            for _ in range(self.window):
+                self.take()
             if not self.flight and not self.batcher.waiting():
                 return
-            self.end(max(self.flight, default=None) if turn % 2 else None)
+            self.end()
         raise AssertionError(f"{self.batcher.waiting()} calls still wait")
 
     def check(self) -> None:
@@ -140,14 +142,14 @@ class Run:
 
 @pytest.mark.slow
 @settings(max_examples=300, deadline=None)
-@given(steps, st.sampled_from([1, 3]), st.sampled_from([3, 100]), st.sampled_from([1, 3, 256]), st.booleans())
-def test_each_groups_calls_keep_their_order(
-    plan: list[Any], lanes: int, max_rows: int, many: int, put_back: bool
-) -> None:
-    run = Run(lanes, max_rows, many, put_back)
+@given(steps, st.sampled_from([1, 3, 8]), st.sampled_from([3, 100]))
+def test_each_groups_calls_keep_their_order(plan: list[Any], window: int, max_rows: int) -> None:
+    run = Run(window, max_rows)
     for kind, *how in plan:
         if kind == "take":
-            run.take(*how)
+            run.take()
+        elif kind == "refuse":
+            run.refuse(TransactionRefused())
         elif kind == "end":
             run.end()
         else:

@@ -9,7 +9,7 @@ import pickle
 import re
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -149,10 +149,10 @@ def no_clock() -> float:
 
 def claimed(decode: Callable[[str], Any] = orjson.loads) -> Lease[Any]:
     """Return a lease as a claim creates it, with every field set."""
-    batcher = Batcher(1, 10, 1 << 20)
+    batcher = Batcher(10, 1 << 20)
     call = claim()
     batcher.add(call)
-    batch = batcher.next_batch(0)
+    batch = batcher.next_batch()
     assert batch is not None
     sent = Sent(batch)
     slots = sent.empty_slots()
@@ -288,13 +288,13 @@ def test_copy_replace() -> None:
 
 def full_batch() -> Sent:
     """Return a batch with every kind of operation."""
-    batcher = Batcher(1, 100, 1 << 20)
+    batcher = Batcher(100, 1 << 20)
     calls: list[Operation] = [settle("a", 1), settle("b", 2), settle("c", 3, NACK), settle("d", 4, DEAD, "why")]
     calls += [settle("e", 5, EXTEND, 9.0), settle("f", 6, DEFER, 9.0), settle("g", 7, UNCLAIM)]
     calls += [publish("h"), publish("i", dedup="one"), publish("j"), claim(3), claim(1, 5.0), tied("k", 8)]
     for call in calls:
         batcher.add(call)
-    batch = batcher.next_batch(0)
+    batch = batcher.next_batch()
     assert batch is not None and len(batch.calls()) == len(calls) and not batcher.waiting()
     return Sent(batch)
 
@@ -532,9 +532,9 @@ def test_what_is_read_again_are_plain_reads_in_the_slots_of_their_twins() -> Non
 
 
 def test_a_program_is_one_json_document_whose_texts_are_ready_made() -> None:
-    batcher = Batcher(1, 10, 1 << 20)
+    batcher = Batcher(10, 1 << 20)
     batcher.add(publish("g"))
-    batch = batcher.next_batch(0)
+    batch = batcher.next_batch()
     assert batch is not None
     made = Sent(batch, StatementTexts(Statements(None).queue, True)).program.statements(1.0)
     plain = full_batch().program.statements(1.0)
@@ -544,10 +544,10 @@ def test_a_program_is_one_json_document_whose_texts_are_ready_made() -> None:
 # -- batches ---------------------------------------------------------------------------------------
 
 
-def batches(batcher: Batcher, lane: int = 0) -> list[list[Operation]]:
-    """Return all batches of a lane. Each is finished before the next is taken."""
+def batches(batcher: Batcher) -> list[list[Operation]]:
+    """Return all batches. Each is finished before the next is taken."""
     found = []
-    while (batch := batcher.next_batch(lane)) is not None:
+    while (batch := batcher.next_batch()) is not None:
         found.append(batch.calls())
         batcher.finish(batch)
     return found
@@ -559,8 +559,8 @@ def added(batcher: Batcher, *calls: Operation) -> Batcher:
     return batcher
 
 
-def roomy(lanes: int = 1) -> Batcher:
-    return Batcher(lanes, 100, 1 << 20)
+def roomy() -> Batcher:
+    return Batcher(100, 1 << 20)
 
 
 def test_calls_that_a_batch_keeps_in_order_go_together() -> None:
@@ -590,36 +590,27 @@ def test_with_a_call_that_waits_all_later_ones_of_its_group_wait() -> None:
     assert batches(added(roomy(), one, ack, two)) == [[one], [ack, two]]
 
 
-def test_a_group_with_a_call_in_flight_stays_in_its_lane() -> None:
-    one, ack, two, claims = publish("g"), settle("g", 1), publish("g"), claim()
-    batcher = added(roomy(2), one)
-    in_flight = batcher.next_batch(1)
-    assert in_flight is not None
-    added(batcher, ack, two, claims)
-    other = batcher.next_batch(0)
-    assert other is not None and other.calls() == [claims]
-    batcher.finish(in_flight)
-    later = batcher.next_batch(1)
-    assert later is not None and later.calls() == [ack, two]
-
-
-def test_a_group_without_calls_may_move_to_another_lane() -> None:
-    batcher = added(roomy(3), publish("g"))
-    assert len(batches(batcher, 1)) == 1
-    assert len(batches(added(batcher, publish("g")), 2)) == 1
+def test_batches_that_come_back_go_before_later_calls() -> None:
+    one, ack, two, nack = publish("g"), settle("g", 1), publish("g"), settle("g", 2, NACK)
+    batcher = added(roomy(), one, ack, two)
+    in_flight = list(iter(batcher.next_batch, None))
+    added(batcher, nack)
+    for batch in in_flight:
+        batcher.put_back(batch)
+    assert batches(batcher) == [[one], [ack, two], [nack]]
 
 
 def test_a_batch_has_bounded_rows() -> None:
     calls = [publish(f"g{number}") for number in range(10)]
-    assert [len(batch) for batch in batches(added(Batcher(1, 4, 1 << 20), *calls))] == [4, 4, 2]
+    assert [len(batch) for batch in batches(added(Batcher(4, 1 << 20), *calls))] == [4, 4, 2]
     claims = [claim(3) for _ in range(4)]
-    assert [len(batch) for batch in batches(added(Batcher(1, 4, 1 << 20), *claims))] == [2, 2]
+    assert [len(batch) for batch in batches(added(Batcher(4, 1 << 20), *claims))] == [2, 2]
 
 
 def test_a_batch_has_bounded_bytes_and_what_is_larger_goes_alone() -> None:
     sizes = [100, 100, 900, 5000, 100, 100]
     calls = [publish(f"g{number}", size) for number, size in enumerate(sizes)]
-    assert batches(added(Batcher(1, 100, 1000), *calls)) == [calls[:2], calls[2:3], calls[3:4], calls[4:]]
+    assert batches(added(Batcher(100, 1000), *calls)) == [calls[:2], calls[2:3], calls[3:4], calls[4:]]
 
 
 def test_at_most_8_kinds_of_claims() -> None:
@@ -648,16 +639,9 @@ def test_cancelled_calls_are_dropped() -> None:
     assert batcher.waiting() == 0 and batcher.drain() == []
 
 
-def test_a_dedup_id_is_in_flight_once() -> None:
+def test_a_dedup_id_is_in_a_batch_once() -> None:
     one, two, other = publish("a", dedup="id"), publish("b", dedup="id"), publish("c", dedup="other")
     assert batches(added(roomy(), one, two, other)) == [[one, other], [two]]
-    batcher = added(roomy(3), publish("a", dedup="id"))
-    first = batcher.next_batch(1)
-    assert first is not None
-    added(batcher, two)
-    assert batcher.next_batch(2) is None
-    batcher.finish(first)
-    assert batches(batcher, 2) == [[two]]
 
 
 def test_a_suppressed_publish_sets_no_priority_for_another() -> None:
@@ -682,7 +666,7 @@ def test_a_claim_has_waited_as_long_as_its_ack() -> None:
     call.deadline = call.ack.deadline = -math.inf
     batcher = added(roomy(), call)
     batcher.expire(100.0, 110.0)
-    batch = batcher.next_batch(0)
+    batch = batcher.next_batch()
     assert batch is not None
     batch.set_deadline(120.0)
     assert call.deadline == 110.0
@@ -691,12 +675,12 @@ def test_a_claim_has_waited_as_long_as_its_ack() -> None:
 def test_a_publish_that_does_not_fit_is_not_overtaken() -> None:
     a1, a2, a3 = publish("a", dedup="d"), publish("a", dedup="e"), publish("a")
     x1, g1, g2 = publish("x", 600, dedup="d"), publish("g", 600, dedup="e"), publish("g")
-    found = batches(added(Batcher(1, 3, 1000), a1, a2, x1, g1, a3, g2))
+    found = batches(added(Batcher(3, 1000), a1, a2, x1, g1, a3, g2))
     order = [call for batch in found for call in batch]
     assert order.index(g1) < order.index(g2)
 
 
-# (kind, group, number): the kind decides whether number is a size, seq, visibility, lane or operation.
+# (kind, group, number): the kind decides whether number is a size, seq, visibility or operation.
 KINDS = ("publish", "publish", "dedup", "ack", "ack", "nack", "tied", "claim", "cancel", "take", "take", "finish")
 steps = st.lists(st.tuples(st.sampled_from(KINDS), st.sampled_from("abc"), st.integers(0, 9)), max_size=60)
 
@@ -705,8 +689,9 @@ class Bench:
     """A batcher under random operations. It checks each batch that a lane takes."""
 
     def __init__(self, lanes: int, max_rows: int, max_size: int) -> None:
-        self.batcher = Batcher(lanes, max_rows, max_size)
-        self.flying: dict[int, Batch] = {}
+        self.batcher = Batcher(max_rows, max_size, overlaps=lanes > 1)
+        self.lanes = lanes
+        self.flying: list[Batch] = []
         self.made: list[Operation] = []
         self.groups: defaultdict[str, list[Operation]] = defaultdict(list)
         self.done: defaultdict[str, list[Operation]] = defaultdict(list)
@@ -714,9 +699,9 @@ class Bench:
 
     def step(self, kind: str, group: str, number: int) -> None:
         if kind == "take":
-            self.take(number % self.batcher.lanes)
+            self.take()
         elif kind == "finish":
-            self.finish(number % self.batcher.lanes)
+            self.finish()
         elif kind == "cancel":
             if number < len(self.made):
                 self.made[-1 - number].future.set_result(None)
@@ -740,19 +725,16 @@ class Bench:
             self.groups[group].append(part)
         self.batcher.add(call)
 
-    def take(self, lane: int) -> None:
-        if lane in self.flying:
+    def take(self) -> None:
+        if len(self.flying) == self.lanes:
             return
-        batch = self.batcher.next_batch(lane)
+        batch = self.batcher.next_batch()
         if batch is None:
             return
         calls = batch.calls()
         assert not any(call.is_abandoned for call in calls), "a cancelled call was sent"
         self.check_bounds(calls)
-        for other in self.flying.values():
-            assert not groups_of(calls) & groups_of(other.calls()), "one group in two lanes"
-            assert not dedup_ids(calls) & dedup_ids(other.calls()), "one dedup id twice in flight"
-        self.flying[lane] = batch
+        self.flying.append(batch)
         self.came += calls
 
     def check_bounds(self, calls: list[Operation]) -> None:
@@ -767,10 +749,10 @@ class Bench:
         ids = [call.dedup_id for call in news if call.dedup_id is not None]
         assert len(set(ids)) == len(ids)
 
-    def finish(self, lane: int) -> None:
-        batch = self.flying.pop(lane, None)
-        if batch is None:
+    def finish(self) -> None:
+        if not self.flying:
             return
+        batch = self.flying.pop(0)
         self.batcher.finish(batch)
         taken = [part for call in batch.calls() for part in parts(call)]
         for _, part in sorted(taken, key=lambda one: kind_of(one[1])):
@@ -778,10 +760,10 @@ class Bench:
 
     def settle_down(self) -> None:
         for _ in range(200):
-            for lane in range(self.batcher.lanes):
-                self.take(lane)
-            for lane in range(self.batcher.lanes):
-                self.finish(lane)
+            for _ in range(self.lanes):
+                self.take()
+            for _ in range(self.lanes):
+                self.finish()
         assert self.batcher.waiting() == 0, "calls wait for ever"
         assert self.batcher.drain() == []
         came = set(map(id, self.came))
@@ -811,14 +793,6 @@ def kind_of(call: Operation) -> int:
         return 2
     assert isinstance(call, Settlement)
     return 0 if call.op == ACK else 1
-
-
-def groups_of(calls: Iterable[Operation]) -> set[str]:
-    return {group for call in calls for group, _ in parts(call)}
-
-
-def dedup_ids(calls: Iterable[Operation]) -> set[str]:
-    return {call.dedup_id for call in calls if isinstance(call, Publish) and call.dedup_id is not None}
 
 
 def in_order(done: list[Operation], wanted: list[Operation]) -> bool:

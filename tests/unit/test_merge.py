@@ -43,7 +43,7 @@ class Client:
     def __init__(self, name: str) -> None:
         self.name = name
         self.number = 0
-        self.batcher = Batcher(1, 100, 1 << 20)
+        self.batcher = Batcher(100, 1 << 20)
         self.held: list[Lease[Any]] = []
 
     def add(self, call: Any) -> Any:
@@ -56,7 +56,7 @@ class Client:
 
     def take(self) -> tuple[Batch, Request]:
         """Return the next batch and its request."""
-        batch = self.batcher.next_batch(0)
+        batch = self.batcher.next_batch()
         assert batch is not None
         self.batcher.finish(batch)
         self.number += 1

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager, closing, suppress
+from functools import partial
 
 import pytest
 
@@ -43,7 +44,9 @@ async def served(reply, keeps, pause_at=0, resume=None):
         client = RqliteClient(Cluster([node], False), auth=None, ssl=None, lane_table="lane")
         client.open()
         try:
-            yield lambda quiet: client.attempt(node, EXECUTE, b"[]", ["read"], quiet), requests
+            send = partial(client.attempt, node, EXECUTE, b"[]", ["read"])
+            send.start = partial(client.start_attempt, *send.args)
+            yield send, requests
         finally:
             await client.close()
 
@@ -72,5 +75,26 @@ def test_the_outcome_of_a_broken_reply_is_unknown(reply):
     async def main():
         async with served(reply, False) as (send, _):
             assert (await send(600)).kind is ReplyKind.UNKNOWN
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("form", REPLIES)
+def test_requests_on_one_connection_get_their_replies_until_it_closes(form):
+    reply, keeps = REPLIES[form]
+
+    async def main():
+        resume, written, tasks, last = asyncio.Event(), asyncio.Queue(), [], None
+        async with served(reply, keeps, 500, resume) as (send, requests):
+            for _ in range(4):
+                tasks.append(send.start(written.put_nowait, last))
+                last = await written.get()
+            resume.set()
+            first, *later = await asyncio.gather(*tasks)
+            assert len(set(requests)) == 1
+            if keeps:
+                assert [result.rows for result in (first, *later)] == [[[[TEXT]]]] * 4
+            else:
+                assert [result.kind for result in later] == [ReplyKind.UNKNOWN] * 3
 
     asyncio.run(main())

@@ -40,11 +40,11 @@ def settle(seq: int, op: int, token: str = RUN) -> Settlement:
 
 def batches(*calls: Any) -> list[int]:
     """Return the number of operations in each batch."""
-    batcher = Batcher(1, 100, 10_000)
+    batcher = Batcher(100, 10_000)
     for call in calls:
         batcher.add(call)
     found = []
-    while (batch := batcher.next_batch(0)) is not None:
+    while (batch := batcher.next_batch()) is not None:
         found.append(len(batch))
         batcher.finish(batch)
     return found
@@ -88,10 +88,10 @@ def test_each_run_has_a_block_of_its_own() -> None:
     claims = [Claim("w", 30.0, 0, 10, True, run) for run in (False, True, False, True)]
     for claim in claims:
         claim.future, claim.deadline = ResultSlot(), 1e9
-    batcher = Batcher(1, 100, 10_000)
+    batcher = Batcher(100, 10_000)
     for claim in claims:
         batcher.add(claim)
-    batch = batcher.next_batch(0)
+    batch = batcher.next_batch()
     assert batch is not None
     # Claims without a run share one block, which comes first.
     assert batch.calls() == [claims[0], claims[2], claims[1], claims[3]]
@@ -109,14 +109,14 @@ def run_claim(seq: int | None = None) -> Claim:
 
 
 def test_claims_with_acks_leave_room_for_those_without() -> None:
-    batcher = Batcher(1, 10_000, 1 << 20)
+    batcher = Batcher(10_000, 1 << 20)
     waiting = [run_claim() for _ in range(3 * MAX_RUNS)]
     for claim in waiting:
         batcher.add(claim)
     for number in range(20):
         for seq in range(3 * MAX_RUNS):
             batcher.add(run_claim(number * 1000 + seq))
-        batch = batcher.next_batch(0)
+        batch = batcher.next_batch()
         assert batch is not None and len(batch.calls()) == MAX_RUNS
         waiting = [claim for claim in waiting if claim not in batch.calls()]
         batcher.finish(batch)

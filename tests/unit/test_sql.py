@@ -50,6 +50,7 @@ HOT = (
     "look",
     "wake",
     "lane_step",
+    "lane_follow",
     "clock",
     "outcome",
     "run",

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Hashable, Sequence
+import math
+from collections.abc import Awaitable, Callable, Hashable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, Self, TypeVar
@@ -37,6 +38,7 @@ class Query(Generic[R]):
         is_weak: whether the rows may be slightly out of date.
         has_blobs: whether rqlite must return a blob as a list of its bytes. Its base64 cannot be told from text.
         may_be_slow: whether its time can grow with the data. It is not sent twice, and quick reads do not wait for it.
+        follows_writes: whether it waits for the requests in flight. One that has timed out can still be applied.
     """
 
     names: list[str]
@@ -45,6 +47,7 @@ class Query(Generic[R]):
     is_weak: bool = False
     has_blobs: bool = False
     may_be_slow: bool = False
+    follows_writes: bool = False
 
 
 class QueueInfo(Protocol):
@@ -60,7 +63,7 @@ class QueueInfo(Protocol):
 
 
 class Lane(Protocol):
-    """Sends one batch at a time. Rqlite has several lanes, so that several requests can be in flight."""
+    """Has one batch in flight."""
 
     @property
     def may_be_applied(self) -> bool:
@@ -70,8 +73,8 @@ class Lane(Protocol):
     def last_error(self) -> str:
         """Why the batch in flight has no result yet, "" if there was no error."""
 
-    def begin(self) -> None:
-        """Forget the last batch. The next one is in flight from now on, even before `send` runs."""
+    def end(self) -> None:
+        """Note that the batch is finished or put back. Only then does `send` return for the next one."""
 
     async def send(self, batch: Batch) -> Reply | None:
         """Run a batch and return the reply. Return None if it was not applied and never will be.
@@ -100,7 +103,7 @@ class Backend(Protocol):
         key: (kind of database, its place, queue), which identifies the queue within this process.
         location: the addresses of the nodes, or the path of the file, without credentials.
         statements: the SQL statements of the queue.
-        lanes: the lanes. The first one takes claims and settlements.
+        overlaps: whether several batches can be in flight.
         hub: sends requests through a hub, if there is one.
         timeout: how long a call may take, in seconds.
         outage_timeout: how long a producer waits without progress, in seconds.
@@ -112,13 +115,20 @@ class Backend(Protocol):
     key: Hashable
     location: str
     statements: Statements
-    lanes: Sequence[Lane]
+    overlaps: bool
     hub: HubClient
     timeout: float
     outage_timeout: float
     is_replicated: bool
     now: Callable[[], float]
     clock: QueueClock
+
+    def pause(self) -> float:
+        """Return the seconds until a batch may follow those in flight. Infinity means until one is sent or ends."""
+        return math.inf
+
+    def begin(self, batch: Batch, on_sent: Callable[[], None]) -> Lane:
+        """Put a batch behind those in flight, even before `send` runs. `on_sent` says that another one may follow."""
 
     @property
     def max_request_size(self) -> int:

@@ -1,7 +1,7 @@
 """The dispatcher of an event loop. It collects calls into batches, sends them, and gives callers their results.
 
-While requests are in flight, the next batches fill. There is no timer. At the end of each event
-loop iteration, all calls of that iteration are sent together.
+At the end of each iteration of the event loop, its calls are sent together. If the window of requests has no room, the
+next batch fills meanwhile.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from .._core import (
     one_per_run,
     unclaim,
 )
-from ..backends.base import Backend, Query, Rows
+from ..backends.base import Backend, Lane, Query, Rows
 from ..call_future import BatchedFuture, CallFuture, TaskFuture, cancel_tasks
 from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable, Undecided
 from ..options import TransportOptions, default_worker_id
@@ -56,6 +56,8 @@ from .timers import Timers
 from .waiting_claims import WaitingClaims
 
 EXPIRY_INTERVAL = 0.1
+# uvloop would run a shorter timer at once, again and again.
+MIN_PAUSE = 0.0006
 # If a timer is later than this, in seconds, the loop was blocked.
 MAX_LATENESS = 0.25
 # How long closing waits for the calls that were started, in seconds.
@@ -89,7 +91,9 @@ class Dispatcher:
         name = f"{backend.location} queue={options.queue!r}"
         self.outgoing: Outgoing = outgoing or TaskOutgoing(options, backend.outage_timeout, name, self._launch)
         self._streams = self.outgoing.streams
-        self._batcher = Batcher(len(backend.lanes), options.max_batch, backend.max_request_size, streams=self._streams)
+        self._batcher = Batcher(
+            options.max_batch, backend.max_request_size, overlaps=backend.overlaps, streams=self._streams
+        )
         # The fast path. It creates the operation of a plain call in C.
         self.submitter: Submitter = Submitter(
             self._batcher,
@@ -112,9 +116,10 @@ class Dispatcher:
         self._loop_pid = 0
         self.is_open: bool = False
         self._opening: asyncio.Task[None] | None = None
-        self._in_flight: dict[int, tuple[Batch, asyncio.Task[None]]] = {}
+        self._in_flight: dict[Batch, tuple[Lane, asyncio.Task[None]]] = {}
         self._deadlines = Deadlines(backend, self._batcher, self.outgoing, self._in_flight)
         self._expiry_timer: asyncio.TimerHandle | None = None
+        self._pause_timer: asyncio.TimerHandle | None = None
         self._has_sent_later = False
         self._cleanup_priority: int | None = None
         self._background_tasks: set[asyncio.Task[None]] = set()
@@ -312,10 +317,20 @@ class Dispatcher:
     async def _query(self, query: Query[R]) -> R:
         await self.opened()
         try:
+            if query.follows_writes and self._backend.overlaps:
+                await self._wait_for_writes()
             return await self._backend.query(query)
         except Unavailable:
             self._deadlines.failed_at = time.monotonic()
             raise
+
+    async def _wait_for_writes(self) -> None:
+        for batch in list(self._in_flight):
+            until = time.monotonic() + self.timeout
+            while batch in self._in_flight:
+                if time.monotonic() > until:
+                    raise self._deadlines.not_sent_error()
+                await asyncio.sleep(RETRY_DELAY / 10)
 
     async def read_weak(self, names: list[str], statements: list[list[Any]]) -> list[Rows]:
         """Read rows that may be slightly out of date."""
@@ -350,12 +365,12 @@ class Dispatcher:
         if error is None:
             self.is_open = True
             self.outgoing.on_progress()
-            self.fill_lanes()
+            self.send_next()
         elif isinstance(error, Unavailable) and self._streams.active:
             # The calls of streams outlast this outage too.
             self.outgoing.on_outage(error)
             self._reject(self._drain_unless(lambda operation: operation.has_stream), error)
-            task.get_loop().call_later(RETRY_DELAY, self.fill_lanes)
+            task.get_loop().call_later(RETRY_DELAY, self.send_next)
         elif isinstance(error, RqfastError):
             self._reject(self._batcher.drain(), error)
         else:
@@ -372,49 +387,59 @@ class Dispatcher:
 
     def _schedule(self) -> None:
         assert self._loop is not None
-        self._loop.call_soon(self.fill_lanes)
+        self._loop.call_soon(self.send_next)
 
-    def fill_lanes(self, idle: asyncio.Task[None] | None = None) -> Batch | None:
-        """Send a batch over each free lane. If an `idle` task asks, return the first batch for it to send."""
+    def send_next(self, idle: asyncio.Task[None] | None = None) -> Batch | None:
+        """Send the next batch if the window has room. An `idle` task that asks must send the batch itself."""
         self.submitter.allow_wake()
         try:
-            return self._fill_lanes(idle) if self._batcher.waiting() or not (self._stopped or self.closed) else None
+            return self._send_next(idle) if self._batcher.waiting() or not (self._stopped or self.closed) else None
         finally:
             if self._streams.active:
                 # Send first. A producer that wakes up keeps the processor for its next rows.
                 asyncio.get_running_loop().call_soon(self.outgoing.update)
 
-    def _fill_lanes(self, idle: asyncio.Task[None] | None) -> Batch | None:
+    def _send_next(self, idle: asyncio.Task[None] | None) -> Batch | None:
         if self._expiry_timer is None and self._loop is not None:
             self._expiry_timer = self._loop.call_later(EXPIRY_INTERVAL, self._expire_operations)
         if not self.is_open:
             self._begin_to_open()
             return None
-        first = None
-        for lane in range(len(self._backend.lanes)):
-            if lane in self._in_flight or not self._batcher.has_work(lane):
-                continue
-            batch = self._batcher.next_batch(lane)
-            if batch is None:
-                continue
-            batch.since = min(time.monotonic(), self.outgoing.stalled_since)
-            # The timer may look at the lane before its task has started.
-            self._backend.lanes[lane].begin()
-            if idle is not None and first is None:
-                first, task = batch, idle
-            else:
-                task = asyncio.create_task(self._send_batches(batch), name="rqfast: lane")
-            self._in_flight[lane] = batch, task
-        return first
+        if not self._batcher.waiting() or (self._in_flight and not self._has_room()):
+            return None
+        self._batcher.max_size = self._backend.max_request_size
+        batch = self._batcher.next_batch()
+        if batch is None:
+            return None
+        batch.since = min(time.monotonic(), self.outgoing.stalled_since)
+        # The timer may look at the lane before its task has started.
+        lane = self._backend.begin(batch, self._on_sent)
+        self._in_flight[batch] = lane, idle or asyncio.create_task(self._send_batches(batch), name="rqfast: lane")
+        return batch
+
+    def _has_room(self) -> bool:
+        """Return whether a batch may follow those in flight. If that is only a matter of time, try again then."""
+        pause = self._backend.pause() if self._pause_timer is None else math.inf
+        if 0 < pause < math.inf:
+            self._pause_timer = asyncio.get_running_loop().call_later(max(pause, MIN_PAUSE), self._after_pause)
+        return not pause
+
+    def _after_pause(self) -> None:
+        self._pause_timer = None
+        self._on_sent()
+
+    def _on_sent(self) -> None:
+        if self._batcher.waiting():
+            self._schedule()
 
     async def _send_batches(self, batch: Batch | None) -> None:
         """Send this batch and those that follow at once, so that a loop of calls needs only one task."""
         task = asyncio.current_task()
-        if batch is not None and batch.lane not in self._in_flight:
-            # An eager task starts before `fill_lanes` has recorded it.
+        if batch not in self._in_flight:
+            # An eager task starts before `send_next` has recorded it.
             await asyncio.sleep(0)
         while batch is not None:
-            await self._run_batch(batch.lane, batch)
+            await self._run_batch(self._in_flight[batch][0], batch)
             batch = None  # Claims that nobody takes return their messages when they are freed.
             if self._serves_threads and not self._batcher.waiting() and not self._streams.active:
                 return
@@ -425,9 +450,9 @@ class Dispatcher:
             except asyncio.CancelledError:
                 self._schedule()
                 raise
-            batch = self.fill_lanes(task)
+            batch = self.send_next(task)
 
-    async def _run_batch(self, lane: int, batch: Batch) -> None:
+    async def _run_batch(self, lane: Lane, batch: Batch) -> None:
         """Send a batch and give its operations their results."""
         must_pause, began = False, time.monotonic()
         try:
@@ -467,13 +492,13 @@ class Dispatcher:
     def _add_upkeep(self, batch: Batch) -> None:
         if not self.closed and self._backend.begin_upkeep() and (self._upkeep is None or self._upkeep.done()):
             self._upkeep = asyncio.ensure_future(self._maintain())
-        if batch.lane == 0:
+        if self._cleanup_priority is not None:
             batch.cleanup_priority, self._cleanup_priority = self._cleanup_priority, None
 
-    async def _send_until_decided(self, lane: int, batch: Batch) -> Reply | None:
+    async def _send_until_decided(self, lane: Lane, batch: Batch) -> Reply | None:
         while True:
             try:
-                return await self._backend.lanes[lane].send(batch)
+                return await lane.send(batch)
             except Undecided as error:
                 self.outgoing.keep_waiting(
                     self._batcher, batch, OutcomeUnknown(str(error)), self._deadlines.not_sent_error()
@@ -500,8 +525,14 @@ class Dispatcher:
 
     def _finish(self, batch: Batch) -> None:
         self._batcher.finish(batch)
-        del self._in_flight[batch.lane]
-        if self.outgoing.stalled_since < math.inf and not self._batcher.waiting():
+        self._in_flight.pop(batch)[0].end()
+        if self._pause_timer is not None:
+            self._pause_timer.cancel()
+            self._pause_timer = None
+        for later in self._in_flight:
+            # The time behind a request that was answered does not count.
+            later.since = min(time.monotonic(), self.outgoing.stalled_since)
+        if self.outgoing.stalled_since < math.inf and not (self._batcher.waiting() or self._in_flight):
             self.outgoing.on_progress()
 
     async def _maintain(self) -> None:
@@ -510,8 +541,8 @@ class Dispatcher:
         except Exception as error:  # also from the user's clock
             log.warning("the hourly upkeep failed, and claims may be slow until it succeeds: %s", error)
 
-    def _closed_error(self, lane: int) -> RqfastError:
-        if self._backend.lanes[lane].may_be_applied:
+    def _closed_error(self, lane: Lane) -> RqfastError:
+        if lane.may_be_applied:
             return OutcomeUnknown("the transport was closed while this call was in flight; it may have taken effect")
         return Closed("the transport was closed before this call was sent; nothing was applied")
 
@@ -618,7 +649,7 @@ class Dispatcher:
         self._take_back_unstarted()
         if self.timeout < math.inf:
             self._deadlines.expire(time.monotonic())
-        elif any(batch.since + EXPIRY_INTERVAL < time.monotonic() for batch, _ in self._in_flight.values()):
+        elif any(batch.since + EXPIRY_INTERVAL < time.monotonic() for batch in self._in_flight):
             # In a file, deadlines count only if this slow batch gets no result.
             self._batcher.set_deadlines(time.monotonic() + self.outgoing.timeout)
         if self._streams.active:
@@ -628,7 +659,7 @@ class Dispatcher:
 
     def _take_back_unstarted(self) -> None:
         """Free the lanes whose task was cancelled before it could start."""
-        for batch, task in list(self._in_flight.values()):
+        for batch, (_, task) in list(self._in_flight.items()):
             if task.done():
                 self._batcher.put_back(batch)
                 self._finish(batch)
@@ -678,7 +709,7 @@ class Dispatcher:
     async def _drain(self) -> None:
         for read in self._reads:
             read.cancel()
-        for batch, _task in self._in_flight.values():
+        for batch in self._in_flight:
             batch.reject_claims(Closed("this transport was closed while a claim was in flight"))
         if self._opening is not None:
             self._drain_unless(lambda operation: operation.is_wanted)
@@ -690,7 +721,7 @@ class Dispatcher:
             if self._opening is not None:
                 tasks.append(self._opening)
             if not tasks:
-                self.fill_lanes()
+                self.send_next()
                 await asyncio.sleep(0 if self._in_flight else RETRY_DELAY / 10)
                 continue
             await asyncio.wait(tasks, timeout=EXPIRY_INTERVAL, return_when=asyncio.FIRST_COMPLETED)
@@ -709,7 +740,7 @@ class Dispatcher:
             self.drain_until = max(self.drain_until, now + 2 * EXPIRY_INTERVAL)
             return True
         # Nobody needs the end of a request that has timed out.
-        is_sending = any(batch.has_callers or now < batch.since + self.timeout for batch, _ in self._in_flight.values())
+        is_sending = any(batch.has_callers or now < batch.since + self.timeout for batch in self._in_flight)
         return bool(is_sending or self._background_tasks or self._batcher.waiting() or self._opening) and (
             now < self.drain_until
         )

@@ -154,7 +154,7 @@ class BlockingLoopDispatcher:
                     for call in calls:
                         call.reject(copy(error))
         finally:
-            self._dispatcher.fill_lanes()
+            self._dispatcher.send_next()
 
     def _reject_inbound(self, error: RqfastError) -> None:
         while self._inbound:

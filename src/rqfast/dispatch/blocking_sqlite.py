@@ -88,7 +88,7 @@ class BlockingSqliteDispatcher:
     def restart(self) -> None:
         """Reset locks and calls. A child must not run its parent's calls."""
         self.outgoing: ThreadOutgoing = ThreadOutgoing(self._options, self._database.busy_timeout, self.name)
-        self._batcher = Batcher(1, self._options.max_batch, MAX_BATCH_SIZE, streams=self.outgoing.streams)
+        self._batcher = Batcher(self._options.max_batch, MAX_BATCH_SIZE, streams=self.outgoing.streams)
         # A list has the rows of a `publish_many`.
         self._arrived: deque[Operation | list[Publish]] = deque()
         self._write_lock = NonReentrantLock()
@@ -192,7 +192,7 @@ class BlockingSqliteDispatcher:
             self._pause_if_stalled()
 
     def _is_waited_for(self) -> bool:
-        return bool(self._arrived or self._batcher.waiting()) or self._batcher.unfinished(0) is not None
+        return bool(self._arrived or self._batcher.waiting()) or self._batcher.unfinished() is not None
 
     def _abort(self, error: Exception) -> None:
         """Fail all callers after an unexpected error, or they would wait forever."""
@@ -223,7 +223,7 @@ class BlockingSqliteDispatcher:
         """Run the waiting calls. If this is interrupted (Ctrl-C), the next run finishes or repeats the batch."""
         self._recover()
         self._batcher.take_in(self._arrived)
-        batch = self._batcher.next_batch(0)
+        batch = self._batcher.next_batch()
         if batch is None:
             return
         batch.cleanup_priority, self._cleanup_priority = self._cleanup_priority, None
@@ -261,7 +261,7 @@ class BlockingSqliteDispatcher:
 
     def _recover(self) -> None:
         """Finish an interrupted batch. If it was not applied, put it back at the front of the queue."""
-        batch = self._batcher.unfinished(0)
+        batch = self._batcher.unfinished()
         if batch is None:
             return
         if batch.outcome is None:

@@ -7,7 +7,7 @@ import math
 from copy import copy
 
 from .._core import Batch, Batcher
-from ..backends.base import Backend
+from ..backends.base import Backend, Lane
 from ..errors import OutcomeUnknown, RqfastError, Unavailable
 from .outgoing import Outgoing
 
@@ -19,7 +19,7 @@ class Deadlines:
     """The deadlines of one dispatcher's operations.
 
     Args:
-        in_flight: the batch and the task of each busy lane.
+        in_flight: the lane and the task of each batch, in their order.
 
     Attributes:
         failed_at: the monotonic time at which a call last failed because the database did not answer.
@@ -30,7 +30,7 @@ class Deadlines:
         backend: Backend,
         batcher: Batcher,
         outgoing: Outgoing,
-        in_flight: dict[int, tuple[Batch, asyncio.Task[None]]],
+        in_flight: dict[Batch, tuple[Lane, asyncio.Task[None]]],
     ) -> None:
         self._backend = backend
         self._batcher = batcher
@@ -42,30 +42,32 @@ class Deadlines:
     def postpone(self, seconds: float) -> None:
         """Do not count the time for which the loop was blocked."""
         self._outgoing.on_blocked(seconds)
-        for batch, _task in self._in_flight.values():
+        for batch in self._in_flight:
             batch.since += seconds
 
     def expire(self, now: float) -> None:
         """Fail the operations that timed out, and stop the requests that nobody waits for."""
         # Operations that arrived since the last run get their deadline now.
         deadline = now + self._timeout
-        since = min([now, self._outgoing.stalled_since, *(batch.since for batch, _ in self._in_flight.values())])
+        since = min([now, self._outgoing.stalled_since, *(batch.since for batch in self._in_flight)])
         if since + self._timeout <= now:
             self.failed_at = now
             self._outgoing.on_outage(self.not_sent_error())
-        for number, (batch, _task) in self._in_flight.items():
-            lane, grace = self._backend.lanes[number], batch.since + self._timeout
+        grace, last_error = since + self._timeout, ""
+        for batch, (lane, _task) in self._in_flight.items():
+            # The trouble of an earlier request holds up this one too.
+            last_error = last_error or lane.last_error
             batch.set_deadline(deadline)
             is_over = batch.is_waited_for and batch.all_expired(now, grace)
             # If other callers still wait, the request continues and may yet be applied. But the calls of streams
             # can wait for hours, so they go into a new request.
             can_stop = is_over or batch.stream_calls > 0
-            error = self._timeout_error(lane.may_be_applied or not can_stop, lane.last_error)
+            error = self._timeout_error(lane.may_be_applied or not can_stop, last_error)
             if has_expired := batch.expire(now, error, grace):
                 self.failed_at = now
             if (has_expired and can_stop) or is_over:
                 lane.stop_waiting()
-        if expired := self._batcher.expire(now, deadline, since + self._timeout):
+        if expired := self._batcher.expire(now, deadline, grace):
             self.failed_at, error = now, self.not_sent_error()
             for operation in expired:
                 operation.reject_caller(copy(error))

@@ -149,7 +149,7 @@ class OperationFactory:
             stored, digest = rows[0][0] if rows[0] else (0, "")
             return _core.Bookmark(name, stored, digest, texts["import_step"], texts["import_prune"])
 
-        read = Query(["import_read"], [[texts["import_read"], self.queue.now(), names]], bookmark)
+        read = Query(["import_read"], [[texts["import_read"], self.queue.now(), names]], bookmark, follows_writes=True)
         return Resume(name, read, lambda: _core.Transaction([], [], [("import_touch", [texts["import_touch"], names])]))
 
     def atomic(self, items: Iterable[Any], with_statements: Any) -> _core.Transaction:

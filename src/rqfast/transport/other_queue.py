@@ -35,11 +35,11 @@ def publish_statements(queue: str | None, calls: list[Publish], now: float, wind
     if any(call.if_waiting for call in calls):
         # Only clients of version 4.0 may have opened that queue so far.
         made += [[statements.schema["offered"]], [statements.schema["offered_do"]]]
-    batcher = Batcher(1, len(calls), 1 << 30)
+    batcher = Batcher(len(calls), 1 << 30)
     for call in calls:
         batcher.add(call)
     # Messages with the same dedup id are in different batches.
-    while (batch := batcher.next_batch(0)) is not None:
+    while (batch := batcher.next_batch()) is not None:
         program = merge(encoded, [batch.request(encoded, LANE, 1, window, "")])
         # The first statement would check the lane's number.
         made += [[texts["other_lane"], LANE], *program.statements(0.0)[1:]]

@@ -1,9 +1,10 @@
-"""The rqlite backend: it opens the queue, sends batches over numbered lanes, and reads from the cluster."""
+"""The rqlite backend: it opens the queue, sends batches through a window of requests, and reads from the cluster."""
 
 from __future__ import annotations
 
 import contextlib
 import ssl as ssl_module
+import time
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any, TypeVar
 
@@ -20,14 +21,13 @@ from ..upkeep import Upkeep
 from .cluster import Cluster
 from .http import EXECUTE, READ_SNAPSHOT, READ_WEAK, RqliteClient, deadline_in
 from .lane import Lane, read_lane_numbers
+from .link import MAX_IN_FLIGHT
 from .replies import ReplyKind, too_large
 from .request_size import RequestSize
 from .setup import QueueSetup
+from .window import Window
 
 R = TypeVar("R")
-
-# One lane for settlements and claims, two for publishes. More lanes were not faster.
-LANES = 3
 
 
 class RqliteBackend(Backend):
@@ -42,6 +42,7 @@ class RqliteBackend(Backend):
     """
 
     is_replicated = True
+    overlaps = True
     prepare_statement = staticmethod(to_rqlite)
 
     def __init__(
@@ -73,10 +74,28 @@ class RqliteBackend(Backend):
         )
         self._texts = StatementTexts(self.statements.queue, True, self.statements.operate, self.statements.operations)
         self.hub: HubClient = HubClient(chosen_hub(options), options.queue, self.statements)
+        self._window = Window()
         self.lanes: Sequence[Lane] = [
-            Lane(self._client, self.statements, self._texts, self._clock, self.hub, options.dedup_window, self._size)
-            for _ in range(LANES)
+            Lane(
+                self._client,
+                self.statements,
+                self._texts,
+                self._clock,
+                self.hub,
+                options.dedup_window,
+                self._size,
+                self._window,
+            )
+            for _ in range(MAX_IN_FLIGHT)
         ]
+
+    def pause(self) -> float:
+        return self._window.pause(time.monotonic())
+
+    def begin(self, batch: Batch, on_sent: Callable[[], None]) -> Lane:
+        lane = next(lane for lane in self.lanes if lane.is_free)
+        lane.begin(batch, on_sent)
+        return lane
 
     @property
     def max_request_size(self) -> int:
@@ -115,6 +134,7 @@ class RqliteBackend(Backend):
         self._was_opened = True
         for lane in self.lanes:
             lane.registered()
+        self._window.link.trip = self._client.write_seconds
         await self.hub.open(self.database_id)
 
     def _setup(self, timeout: float) -> QueueSetup:

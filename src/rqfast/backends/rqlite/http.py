@@ -79,6 +79,8 @@ class RqliteClient:
         self._connector: Connector | None = None
         self._endpoints: dict[tuple[str, str], Endpoint] = {}
         self._timeouts = SharedTimeouts()
+        # How long the last write of `send_until_answered` took, in seconds. It is the first measure of the round trip.
+        self.write_seconds: float = 0.0
         self.identity = Identity(self)
         self.leaders = LeaderFinder(self)
 
@@ -139,15 +141,32 @@ class RqliteClient:
             check_encoding(reply.headers)
             return http_reply(node, reply.status, reply.headers, await reply.read())
 
-    def start_attempt(self, node: str, path: str, body: bytes, names: list[str]) -> asyncio.Task[SendResult]:
-        """Send one request to one node, in a task that returns its outcome."""
-        return self._in_task(self._new_post(node, path, body), names)
+    def start_attempt(
+        self,
+        node: str,
+        path: str,
+        body: bytes,
+        names: list[str],
+        on_written: Callable[[Post], None] | None = None,
+        behind: Post | None = None,
+    ) -> asyncio.Task[SendResult]:
+        """Send one request to one node, in a task that returns its outcome. See `Post` for the last two arguments."""
+        post = self._new_post(node, path, body)
+        post.on_written, post.behind = on_written, behind
+        return self._in_task(post, names)
 
     async def attempt(
-        self, node: str, path: str, body: bytes, names: list[str], quiet: float = SILENCE_TIMEOUT
+        self,
+        node: str,
+        path: str,
+        body: bytes,
+        names: list[str],
+        quiet: float = SILENCE_TIMEOUT,
+        on_written: Callable[[Post], None] | None = None,
     ) -> SendResult | asyncio.Task[SendResult]:
         """Send one request to one node and return its outcome. After `quiet` seconds, return a task for it."""
         post = self._new_post(node, path, body)
+        post.on_written = on_written
         task, timeout = None, asyncio.Timeout(None)
         try:
             async with timeout:
@@ -279,6 +298,8 @@ class RqliteClient:
         since = loop.time()
         quiet = min(SILENCE_TIMEOUT, max(0.05, request.deadline() - since))
         first = await self.attempt(node, request.path, request.body, request.names, quiet)
+        if request.path == EXECUTE:
+            self.write_seconds = loop.time() - since
         if isinstance(first, SendResult):
             return first
         copies = Copies(self, request, {first: node}, since)

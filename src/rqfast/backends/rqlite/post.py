@@ -1,4 +1,4 @@
-"""Sends one POST request over a connection of aiohttp's pool.
+"""Sends POST requests over the connections of aiohttp's pool, alone or one behind another.
 
 aiohttp connects, keeps connections alive and parses the replies. But `ClientSession.post` builds the URL, the headers
 and several objects again for each request, which is a large part of a lone call. Here the head is built only once.
@@ -7,7 +7,7 @@ and several objects again for each request, which is a large part of a lone call
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import aiohttp
 from aiohttp.connector import Connection
@@ -48,14 +48,26 @@ class Endpoint:
 
 
 class Post:
-    """One request, which must be closed. If `reply` is cancelled, it stays open and the next call continues."""
+    """One request, which must be closed. If `reply` is cancelled, it stays open and the next call continues.
+
+    Attributes:
+        behind: a request whose connection it uses, if that is still open.
+        on_written: gets the request once it is on a connection.
+        is_piped: it was written before the reply to another request had come.
+    """
 
     def __init__(self, node: str, path: str, body: bytes, timeout: aiohttp.ClientTimeout) -> None:
         self.node = node
         self.path = path
+        self.behind: Post | None = None
+        self.on_written: Callable[[Post], None] | None = None
+        self.is_piped: bool = False
         self._body = body
         self._timeout = timeout
         self._connection: Connection | None = None
+        # The request behind this one gets the connection when this one is closed, and waits for that `_turn`.
+        self._next: Post | None = None
+        self._turn: asyncio.Event | None = None
         self._response: tuple[RawResponseMessage, aiohttp.StreamReader] | None = None
         self._pieces: list[bytes] = []
         self._reply: HttpReply | None = None
@@ -66,12 +78,15 @@ class Post:
             return self._reply
         if self._connection is None:
             try:
-                self._connection = await endpoint.connector.connect(endpoint.request, [], self._timeout)
+                self._connection = self._join() or await endpoint.connector.connect(endpoint.request, [], self._timeout)
             except TimeoutError as error:
                 raise aiohttp.ConnectionTimeoutError(f"Connection timeout to host {self.node}") from error
             self._write(self._connection, endpoint)
+        if self._turn is not None:
+            await self._turn.wait()
         protocol = self._connection.protocol
-        assert protocol is not None
+        if protocol is None:
+            raise aiohttp.ServerDisconnectedError
         try:
             # A proxy may send interim replies, such as "100 Continue".
             while self._response is None or self._response[0].code < 200:
@@ -82,26 +97,50 @@ class Post:
                 self._pieces.append(await content.readany())
         except HttpProcessingError as error:
             raise aiohttp.ClientPayloadError(f"the reply is not valid HTTP: {error.message!r}") from error
+        if self.is_piped and message.code != 200:
+            # A proxy may have mangled the request. A copy on its own connection gets the true answer.
+            raise aiohttp.ClientPayloadError(f"HTTP {message.code} for a pipelined request")
         self._reply = http_reply(self.node, message.code, message.headers, b"".join(self._pieces))
         self.close()
         return self._reply
+
+    def _join(self) -> Connection | None:
+        """Take the place behind the other request, and return its connection."""
+        other, self.behind = self.behind, None
+        if other is None or other.node != self.node or other._next is not None:
+            return None
+        if other._connection is None or other._connection.closed:
+            return None
+        other._next, self._turn, self.is_piped = self, asyncio.Event(), True
+        return other._connection
 
     def _write(self, connection: Connection, endpoint: Endpoint) -> None:
         protocol, transport = connection.protocol, connection.transport
         if protocol is None or transport is None or transport.is_closing():
             raise aiohttp.ServerDisconnectedError
-        protocol.set_response_params(read_until_eof=True, auto_decompress=False)
+        if not self.is_piped:
+            # This makes a new parser, which would lose a reply that has begun.
+            protocol.set_response_params(read_until_eof=True, auto_decompress=False)
+        # Before the write, after which another thread may keep the GIL. The round trip would look too short.
+        if self.on_written is not None:
+            self.on_written(self)
         transport.write(b"%b\r\nContent-Length: %d\r\n\r\n%b" % (endpoint.head, len(self._body), self._body))
+        self._body = b""
 
     def close(self) -> None:
-        """Return the connection to the pool, or close it if the request or its reply is incomplete."""
+        """Pass the connection to the next request or to the pool. Close it if this exchange is incomplete."""
         connection, self._connection = self._connection, None
         if connection is None:
             return
+        following, self._next = self._next, None
+        if following is not None and following._turn is not None:
+            following._turn.set()
+            if self._reply is not None and self._response is not None and not self._response[0].should_close:
+                return
         transport = connection.transport
         # A node may refuse a large request before it has read all of it.
         if transport is not None and not connection.closed:
-            if self._reply is not None and not transport.get_write_buffer_size():
+            if self._reply is not None and following is None and not transport.get_write_buffer_size():
                 connection.release()
                 return
             transport.abort()

@@ -68,6 +68,8 @@ _NODE_LOCAL_ERRORS = (
 # A deferred constraint is checked by the commit, which then rolls everything back.
 _REFUSED_BY_COMMIT = "FOREIGN KEY constraint failed"
 
+# The statement that ties a request to the one before it.
+FOLLOW = "lane_follow"
 # Statements that roll back by setting the lane's number to NULL.
 GUARDS = ("guard", "dedup_guard")
 # Statements that return rows.
@@ -87,6 +89,8 @@ class ReplyKind(enum.Enum):
     APPLIED = "applied"
     # The lane did not accept the number, so the request was probably applied before.
     NUMBER_REFUSED = "number refused"
+    # The request that it follows was not applied by then. A later copy may succeed.
+    EARLY = "early"
     # This copy was not applied and never will be.
     NOT_APPLIED = "not applied"
     # This copy may have been applied, or may still be.
@@ -129,6 +133,8 @@ class SendResult:
     results: list[Any] = field(default_factory=list)
     # The status was 413.
     is_too_large: bool = False
+    # The other statements may have been committed despite the error.
+    is_partial: bool = False
     # The names of the statements of this copy.
     names: list[str] = field(default_factory=list)
 
@@ -185,23 +191,25 @@ def _of_slots(errors: list[tuple[int, str]], node: str, statements: list[str], l
     name = statements[position] if position < len(statements) else f"statement {position}"
     if refusal and (position == 0 or name == "stored_publish"):
         return SendResult(ReplyKind.NUMBER_REFUSED, text)
+    if name == FOLLOW and text == f"NOT NULL constraint failed: {lane_table}.at":
+        return SendResult(ReplyKind.EARLY, text)
     if text.startswith(_NODE_LOCAL_ERRORS):
         return SendResult(ReplyKind.UNKNOWN, text)
     if refusal and name in GUARDS:
         return _fatal(DuplicateMessage() if name == "dedup_guard" else TransactionRefused())
     # A statement that fails rolls back the request. But if it has a RETURNING, servers before v9.4.2 commit the other
     # statements. Never treat this as a success.
-    became = (
-        "the call may have taken effect in part" if name in RETURNING and len(statements) > 1 else "nothing was applied"
-    )
+    is_partial = name in RETURNING and len(statements) > 1
+    became = "the call may have taken effect in part" if is_partial else "nothing was applied"
     if any(known in text for known in _SCHEMA) and not is_users_statement(name):
         return _fatal(
             SchemaError(
                 f"{node}: {text} ({name}): the queue's tables were changed while this client was using them; {became}; "
                 "run `rqfast schema check`"
-            )
+            ),
+            is_partial,
         )
-    return _fatal(StatementError(f"{node}: {text} ({name}); {became}", text, name))
+    return _fatal(StatementError(f"{node}: {text} ({name}); {became}", text, name), is_partial)
 
 
 def too_large(node: str, size: int) -> RequestTooLarge:
@@ -273,5 +281,5 @@ def tls_required_error(body: bytes, node: str) -> ConfigError | None:
     return ConfigError(f"{node} uses TLS, but the URL says http; use https:// or rqlites://")
 
 
-def _fatal(error: RqfastError) -> SendResult:
-    return SendResult(ReplyKind.FATAL, str(error), error=error)
+def _fatal(error: RqfastError, is_partial: bool = False) -> SendResult:
+    return SendResult(ReplyKind.FATAL, str(error), error=error, is_partial=is_partial)

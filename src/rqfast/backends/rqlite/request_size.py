@@ -23,7 +23,8 @@ class RequestSize:
     def __init__(self, timeout: float) -> None:
         self.slow: float = min(SLOW_SECONDS, timeout / 4)
         self._accepted = self._carried = MAX_BODY
-        self._growth = 1.0
+        # JSON with its quotes escaped stays below this, so the first request need not be made twice.
+        self._growth = 1.4
 
     @property
     def _max_body(self) -> int:

@@ -41,6 +41,8 @@ class RequestState:
 
     open: int = 0
     unsure: bool = False
+    # A copy was refused for a reason that may pass. The network can have doubled it.
+    was_refused: bool = False
     abandoned: bool = False
     must_use_up_number: bool = False
     pause: float = FIRST_PAUSE
@@ -49,17 +51,19 @@ class RequestState:
     again_at: float = -math.inf
     slow_at: float = math.inf
     is_too_large: bool = False
-    # The bytes of the request.
-    body: int = 0
 
     @property
     def ambiguous(self) -> bool:
         """True if the request may have been applied, or may still be by an open copy."""
-        return self.unsure or self.open > 0
+        return self.unsure or self.was_refused or self.open > 0
 
     def sent(self, now: float, size: int) -> None:
         """Note that a copy of `size` bytes was sent. Each further copy to a silent node waits longer."""
         self.open += 1
+        self.expect_reply(now, size)
+
+    def expect_reply(self, now: float, size: int) -> None:
+        """Wait from now on for the reply to a copy."""
         # A large request takes the server longer, and a second copy doubles that.
         self.again_at = now + self.patience + size / BYTES_A_SECOND
         if not self.must_use_up_number:
@@ -81,7 +85,10 @@ def next_step(progress: RequestState, result: SendResult) -> Action:
         return Action.READ_AGAIN
     if result.kind is ReplyKind.FATAL:
         return Action.RAISE
-    progress.text = result.text
+    if result.kind is ReplyKind.EARLY:
+        progress.was_refused = True
+    else:
+        progress.text = result.text
     if result.kind is ReplyKind.UNKNOWN:
         progress.unsure = True
     if result.is_too_large:
@@ -89,6 +96,6 @@ def next_step(progress: RequestState, result: SendResult) -> Action:
         return Action.SEND
     if progress.open:
         return Action.WAIT
-    if progress.abandoned and not progress.unsure:
+    if progress.abandoned and not progress.ambiguous:
         return Action.GIVE_UP
     return Action.SEND

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from time import sleep
 from typing import Any, TypeVar
@@ -41,7 +41,7 @@ class SqliteLane:
         self._in_doubt: tuple[Request, Batch] | None = None
         self.may_be_applied: bool = False
 
-    def begin(self) -> None:
+    def end(self) -> None:
         self.may_be_applied = False
 
     async def send(self, batch: Batch) -> Reply | None:
@@ -111,6 +111,7 @@ class SqliteBackend(Backend):
     """
 
     is_replicated = False
+    overlaps = False
     prepare_statement = staticmethod(for_sqlite)
     timeout = float("inf")
 
@@ -128,7 +129,10 @@ class SqliteBackend(Backend):
         self.clock: QueueClock = database.clock
         self.now: Callable[[], float] = database.clock.now
         self.hub: HubClient = HubClient(hub, database.queue, database.statements)
-        self.lanes: Sequence[SqliteLane] = [SqliteLane(database, self._thread, self.hub)]
+        self._lane = SqliteLane(database, self._thread, self.hub)
+
+    def begin(self, batch: Batch, on_sent: Callable[[], None]) -> SqliteLane:
+        return self._lane
 
     @property
     def max_request_size(self) -> int:
@@ -140,7 +144,7 @@ class SqliteBackend(Backend):
 
     def give_way(self) -> None:
         """The writing thread needs the GIL between two statements."""
-        if self.lanes[0].may_be_applied:
+        if self._lane.may_be_applied:
             sleep(0)
 
     def unavailable(self, reason: str) -> Unavailable:
@@ -165,7 +169,7 @@ class SqliteBackend(Backend):
             await asyncio.get_running_loop().run_in_executor(self._thread, self._database.open)
         if self.hub.path is not None:
             await self.hub.open(self.database_id)
-            await self.lanes[0].open()
+            await self._lane.open()
 
     async def find_work(self, filters: list[ClaimFilter]) -> list[WorkFound]:
         return await asyncio.get_running_loop().run_in_executor(

@@ -68,10 +68,10 @@ class UserConnectionPublisher:
         if not db.in_transaction:
             # As in sqlite3, the first write begins a transaction.
             cursor.execute("BEGIN")
-        batcher = Batcher(1, 1, 1 << 30)
+        batcher = Batcher(1, 1 << 30)
         call.future = slot = ResultSlot()
         batcher.add(call)
-        batch = batcher.next_batch(0)
+        batch = batcher.next_batch()
         assert batch is not None
         cursor.execute("SAVEPOINT rqfast_publish")
         try:

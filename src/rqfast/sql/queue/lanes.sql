@@ -12,9 +12,20 @@ SELECT value,0,max(:now,{t}) FROM json_each(:lanes)
 -- NULL unless :number is the lane's next number.
 CASE WHEN {noted(n)}=:number-1 THEN :number END
 
+-- name: lane_follow
+-- parameters: lane, last, number, earlier_lane, earlier_number
+-- Stands before a request that follows another one in flight, or that skips numbers. A number that others have followed
+-- is never given to a second request. So if the earlier lane has it, that very request was applied.
+INSERT OR REPLACE INTO {lane}(lane,n,at)
+SELECT
+    :lane,
+    CASE WHEN {noted(n)}=:last THEN :number-1 END,
+    -- The column in the error tells a request that came too early from one whose number was used.
+    (SELECT at FROM {lane} WHERE lane=:earlier_lane AND n=:earlier_number)
+
 -- name: lane_step
 -- parameters: lane, number, now
--- The first statement of each request. With a wrong number, NOT NULL fails and everything is rolled back. So a request
+-- Each request begins here. With a wrong number, NOT NULL fails and everything is rolled back. So a request
 -- can safely be sent again. REPLACE also clears the results of the last request.
 INSERT OR REPLACE INTO {lane}(lane,n,at)
 SELECT :lane, {next_number}, max(:now,{t})

@@ -1,0 +1,273 @@
+# BatchFiller: decides which waiting operations share a batch.
+
+# A batch applies its operations in this order.
+cdef enum:
+    PHASE_ACK = 0
+    PHASE_OTHER = 1
+    PHASE_PUBLISH = 2
+
+# Each filling gets the next number, which outdates what earlier ones have noted about groups.
+cdef long long _fillings = 0
+
+
+@cython.final
+cdef class BatchFiller:
+    """Fills one batch, up to `max_rows` rows or `max_size` bytes.
+
+    The operations of a group take effect in the order in which they were made. One that the batch would reorder is passed
+    over, with all later ones of its group. A claim waits for the earlier operations of its groups if it names them, is held,
+    or precedes an admin operation.
+
+    A transaction is *risky* if it can roll its request back.
+
+    Attributes:
+        skips_risky: the batch takes no risky transactions.
+        sets_aside: risky transactions share the batch with no other writes.
+        aside: the batch in flight that this one may overtake, or None.
+    """
+
+    cdef WaitingCalls waiting
+    cdef Batch batch
+    cdef Py_ssize_t max_rows
+    cdef Py_ssize_t max_size
+    cdef bint skips_risky
+    cdef bint sets_aside
+    cdef Batch aside
+    cdef long long number
+    # New messages end here, which leaves room for the claims.
+    cdef Py_ssize_t max_new_rows
+    # What was passed over: the streams of imports, and keys. A key says whether any of its messages had `if_waiting`.
+    cdef dict passed
+
+    cdef Batch fill(self):
+        global _fillings
+        cdef WaitingCalls waiting = self.waiting
+        cdef Batch batch = Batch()
+        _fillings += 1
+        self.batch, self.number, self.passed = batch, _fillings, {}
+        batch.reserved_runs = MAX_RUNS // 2 if waiting.claims.size() else 0
+        self.max_new_rows = self.max_rows - self._room_for_claims()
+        if self.aside is not None:
+            for transaction in self.aside.transactions:
+                self._pass_over(transaction)
+        waiting.is_long = not (self._fill_from(waiting.front) and self._fill_from(waiting.backlog))
+        # A message that is larger than a request may be refused, so nothing shares its fate.
+        if waiting.claims.size() and not batch.exclusive and batch.size <= self.max_size:
+            if batch.acks or not batch.is_aside:
+                self._fill_claims()
+        return batch if batch.rows else None
+
+    cdef Py_ssize_t _room_for_claims(self) except -1:
+        cdef Claim claim
+        if not (self.waiting.claims.size() and self.waiting.is_long):
+            return 0
+        return min(self.max_rows // 2, sum([claim.limit for claim in self.waiting.claims.to_list() if not claim.is_held]))
+
+    cdef bint _fill_from(self, OperationQueue queue) except -1:
+        # Return whether the whole queue was read. What is passed over goes first next time.
+        cdef list items = queue.items, kept = []
+        cdef Py_ssize_t at = queue.head, end = len(items), count
+        cdef bint is_backlog = queue is self.waiting.backlog
+        cdef Operation call
+        if at == end:
+            return True
+        while at < end and not self.batch.exclusive:
+            _preload_operations(items, at)
+            call, count = <Operation>items[at], 1
+            if _is_unwanted(call):
+                self.waiting.leave_group(call)
+            elif not self._has_room(items, at) or (is_backlog and self.batch.is_aside and not _is_risky(call)):
+                break
+            elif _is_import_row(call):
+                count = self._take_chunk(items, at, kept)
+            elif not self._try_add(call):
+                self._pass_over(call)
+                kept.append(call)
+            for _ in range(count):
+                if is_backlog:
+                    self.waiting.count_backlog(<Operation>items[at], -1)
+                at += 1
+        if is_backlog:
+            self.waiting.front.items.extend(kept)
+            kept = []
+        queue.cut(at, kept)
+        return at == end
+
+    cdef bint _has_room(self, list items, Py_ssize_t at) except -1:
+        cdef Operation call = <Operation>items[at]
+        if not self.batch.rows:
+            return True
+        if call.kind == IS_PUBLISH:
+            return self.batch.rows < self.max_new_rows and self._fits(1, (<Publish>call).size)
+        if call.kind == IS_TRANSACTION:
+            return self._fits(len(call), (<Transaction>call).size)
+        # A run that is acknowledged in two requests costs several times as much.
+        cdef Py_ssize_t count = _run_length(items, at)
+        return self._fits(count, count * call._size())
+
+    cdef inline bint _fits(self, Py_ssize_t rows, Py_ssize_t size):
+        return self.batch.rows + rows <= self.max_rows and self.batch.size + size <= self.max_size
+
+    cdef Py_ssize_t _take_chunk(self, list items, Py_ssize_t start, list kept) except -1:
+        # Add the rows of an import as a transaction that also moves its position, or keep them. Return their number.
+        cdef Publish first = items[start]
+        cdef Py_ssize_t at = start + 1, size = first.size
+        cdef Py_ssize_t end = min(len(items), start + self.max_new_rows - self.batch.rows)
+        while at < end and (<Operation>items[at]).stream is first.stream and self._fits(0, size + (<Publish>items[at]).size):
+            size += (<Publish>items[at]).size
+            at += 1
+        cdef Transaction chunk = (<RowStream>first.stream).bookmark._chunk(items[start:at], size)
+        if first.stream in self.passed or not self._try_add(chunk):
+            self.passed[first.stream] = True
+            self._pass_over(chunk)
+            kept += chunk.publishes
+        return at - start
+
+    cdef inline GroupState _state(self, Operation call):
+        cdef GroupState state = call.group_state
+        if state.filling != self.number:
+            state.filling = self.number
+            state.phase = state.other_op = -1
+            state.closed = False
+        return state
+
+    cdef int _pass_over(self, Operation call) except -1:
+        if call.kind == IS_TRANSACTION:
+            for part in _parts(call):
+                self._pass_over(part)
+            return 0
+        self._state(call).closed = True
+        if call.kind == IS_PUBLISH and (<Publish>call).key is not None:
+            key = (<Publish>call).key
+            self.passed[key] = self.passed.get(key) or (<Publish>call).if_waiting
+        return 0
+
+    cdef bint _try_add(self, Operation call) except -1:
+        cdef GroupState state
+        if self.batch.is_aside and not _is_risky(call):
+            return False
+        if call.kind == IS_TRANSACTION:
+            return self._try_add_transaction(<Transaction>call)
+        if call.kind == IS_SETTLE:
+            return self._try_add_settlement(<Settlement>call)
+        if not self._takes_publish(<Publish>call):
+            return False
+        state = call.group_state
+        self.batch.add_publish(<Publish>call, state.phase == PHASE_PUBLISH)
+        state.phase = PHASE_PUBLISH
+        return True
+
+    cdef bint _takes_publish(self, Publish call) except -1:
+        if self._state(call).closed:
+            return False
+        # The first message with a dedup id wins.
+        if call.dedup_id is not None and (
+                call.dedup_id in self.batch.dedup_ids or (self.aside is not None and call.dedup_id in self.aside.dedup_ids)):
+            return False
+        # `if_waiting` looks at all groups, so the order within each group is not enough.
+        if call.key is not None and call.key in self.passed and (call.if_waiting or self.passed[call.key]):
+            return False
+        return self.batch.takes_publish(call)
+
+    cdef bint _try_add_settlement(self, Settlement call) except -1:
+        cdef GroupState state = self._state(call)
+        cdef int phase = PHASE_ACK if call.op == OP_ACK else PHASE_OTHER
+        if state.closed or phase < state.phase or call.lease.seq in self.batch.settled_seqs:
+            return False
+        if phase == PHASE_OTHER and state.phase == PHASE_OTHER and not _can_merge(call, state):
+            return False
+        if call.next_claim is not None and not self.batch.add_claim(call.next_claim):
+            return False
+        self.batch.add_settle(call)
+        state.phase = phase
+        if phase == PHASE_OTHER:
+            state.other_op = call.op
+            state.other_token = call.lease.token
+            state.other_many = <PyObject*>call.many
+        return True
+
+    cdef bint _try_add_transaction(self, Transaction transaction) except -1:
+        cdef Batch batch = self.batch
+        cdef Settlement settlement
+        cdef Publish publish
+        cdef GroupState state
+        cdef bint is_aside = self.sets_aside and _is_risky(transaction)
+        if self.skips_risky and _is_risky(transaction):
+            return False
+        if batch.rows and (transaction.exclusive or is_aside != batch.is_aside):
+            return False
+        for settlement in transaction.settlements:
+            state = self._state(settlement)
+            if state.closed or state.phase > PHASE_ACK or settlement.lease.seq in batch.settled_seqs:
+                return False
+        for publish in transaction.publishes:
+            if not self._takes_publish(publish):
+                return False
+        batch.add_transaction(transaction)
+        batch.is_aside = is_aside
+        for settlement in transaction.settlements:
+            settlement.group_state.phase = PHASE_ACK if settlement.op == OP_ACK else PHASE_OTHER
+        for publish in transaction.publishes:
+            publish.group_state.phase = PHASE_PUBLISH
+        return True
+
+    cdef int _fill_claims(self) except -1:
+        cdef OperationQueue claims = self.waiting.claims
+        cdef Py_ssize_t at = claims.head, end = len(claims.items)
+        cdef list kept = []
+        cdef Claim call
+        cdef Unfinished others = None
+        while at < end and self.batch.rows < self.max_rows:
+            call = <Claim>claims.items[at]
+            at += 1
+            if call._is_abandoned():
+                continue
+            if call.is_held or (not call.may_overtake and (self.waiting.blocked or call._names_groups())):
+                if others is None:
+                    others = Unfinished(self.passed_writes())
+                if others._precede(call):
+                    call.is_held = True
+                    kept.append(call)
+                    continue
+            if not self.batch.add_claim(call):
+                kept.append(call)
+        return claims.cut(at, kept)
+
+    cdef list passed_writes(self):
+        # The writes that can take effect after this batch, apart from those behind an admin operation.
+        return self.waiting.writes() + ([] if self.aside is None else self.aside.calls())
+
+
+cdef Py_ssize_t _run_length(list items, Py_ssize_t at) except -1:
+    # If the settlements of a whole run begin at this position, return their number. Else return 1.
+    cdef Settlement first = items[at]
+    cdef SharedExpiry term = first.lease._term
+    if term is None or first.lease._place or at + term.length > len(items):
+        return 1
+    last = items[at + term.length - 1]
+    return term.length if type(last) is Settlement and (<Settlement>last).lease._term is term else 1
+
+
+cdef inline bint _is_risky(Operation call):
+    return call.kind == IS_TRANSACTION and call.stream is None and ((<Transaction>call).guarded or (<Transaction>call).exclusive)
+
+
+cdef inline bint _is_import_row(Operation call):
+    return call.stream is not None and not call.stream.is_background and (<RowStream>call.stream).bookmark is not None
+
+
+cdef bint _can_merge(Settlement call, GroupState other):
+    # Two settlements of a run can share a batch if both extend or both dead-letter. So can the parts of one call that
+    # returns several messages. The first part returns the rest of the run too, but the others do not count as lost.
+    if call.op != other.other_op or not call.lease._run_id or call.lease.token != other.other_token:
+        return False
+    return call.op == OP_EXTEND or call.op == OP_DEAD or (call.many is not None and <PyObject*>call.many == other.other_many)
+
+
+cdef bint _is_unwanted(Operation call) except -1:
+    # True if its caller has left. A settlement ends with the claim that it belongs to.
+    cdef Claim claim = (<Settlement>call).next_claim if call.kind == IS_SETTLE else None
+    if claim is not None and claim._is_abandoned():
+        claim.ack = None
+        return True
+    return call._is_abandoned()

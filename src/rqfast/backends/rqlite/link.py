@@ -1,0 +1,109 @@
+"""Measures the way to the leader, and says how many requests it needs in flight. It does no I/O."""
+
+from __future__ import annotations
+
+MAX_IN_FLIGHT = 8
+# Another request in flight pays only if it saves about this many seconds. A cheap second one always does.
+SECONDS_A_REQUEST = 0.01
+# A larger body takes noticeable time to send and to parse, so the next request could overtake it.
+LARGE = 16_000
+# The work that waits behind the first request lasts for this many round trips. One would leave no room for delays.
+TRIPS_OF_WORK = 1.25
+# If a large request takes longer, in seconds, the bandwidth is probably the limit. Two connections would share it.
+MAX_SIDE_BY_SIDE = 0.3
+# The bytes a second that a link is taken to carry until it is measured.
+FIRST_RATE = 25e6
+# The weight of a new measurement.
+WEIGHT = 0.25
+
+
+class Ban:
+    """Keeps a client from doing something that went wrong, for a number of requests that grows each time."""
+
+    def __init__(self, first: int) -> None:
+        self._first = self._next = first
+        self._left = 0
+
+    def __bool__(self) -> bool:
+        return self._left > 0
+
+    def begin(self) -> None:
+        if not self._left:
+            self._left, self._next = self._next, min(4 * self._next, 64 * self._first)
+
+    def count(self) -> None:
+        """Note a request that went well."""
+        if self._left:
+            self._left -= 1
+        else:
+            self._next = max(self._first, self._next - 1)
+
+
+class Link:
+    """What a client knows of the way to its leader.
+
+    Attributes:
+        trip: the seconds that a small write needs if it waits for nothing.
+    """
+
+    def __init__(self) -> None:
+        self.trip: float = 0.0
+        # What a large request takes beyond the round trip, in seconds for each byte.
+        self._cost = 1 / FIRST_RATE
+        self._is_measured = False
+        self._gap = 1 / (MAX_IN_FLIGHT - 1)
+        self._no_pipelining = Ban(128)
+        self._no_side_by_side = Ban(2)
+
+    def gap(self, is_cheap: bool) -> float:
+        """Return the seconds between two requests. A burst must not use up the window, nor jitter reorder them."""
+        return max(self.trip * self._gap, 0.0 if is_cheap else SECONDS_A_REQUEST)
+
+    def has_room(self, bodies: list[int]) -> bool:
+        """Return whether another request is useful behind those with these sizes."""
+        if len(bodies) < 2:
+            return True
+        if len(bodies) >= min(MAX_IN_FLIGHT, 2 + int(self.trip / SECONDS_A_REQUEST)):
+            return False
+        return max(bodies) <= LARGE or not (self._no_pipelining or self._is_enough(sum(bodies[1:])))
+
+    def _is_enough(self, size: int) -> bool:
+        return size * self._cost >= TRIPS_OF_WORK * self.trip
+
+    def shares_connection(self, bodies: list[int], body: int, head_start: float) -> bool:
+        """Return whether a request goes on the connection of the last one. The first began `head_start` seconds ago.
+
+        There it cannot overtake. But on its own connection, a node reads and replicates it while it applies the other.
+        """
+        if max(bodies) <= LARGE or self._no_pipelining:
+            return False
+        if len(bodies) > 1 or self._no_side_by_side or not (self._is_measured and self._is_enough(bodies[0])):
+            return True
+        return bodies[0] * self._cost > MAX_SIDE_BY_SIDE or (0.9 * bodies[0] - body) * self._cost > 2 * head_start
+
+    def on_reply(self, body: int, seconds: float, since_last: float) -> None:
+        """Learn from a request that took `seconds`, and was answered `since_last` seconds after the one before it."""
+        # The time behind other requests, also those of other clients, is not the round trip. So it rises only in steps.
+        is_alone = body <= LARGE and seconds <= since_last
+        self.trip = min(seconds, self.trip * (1 + WEIGHT) + 1e-5 if is_alone else self.trip)
+        if body > LARGE:
+            cost = max(1e-4, min(seconds - self.trip, since_last)) / body
+            if self._is_measured:
+                # One stall of the node must not empty the window.
+                self._cost += WEIGHT * (min(cost, 4 * self._cost) - self._cost)
+            else:
+                self._cost, self._is_measured = max(cost, self._cost), True
+            self._no_pipelining.count()
+            self._no_side_by_side.count()
+        self._gap = max(1 / (MAX_IN_FLIGHT - 1), 0.98 * self._gap)
+
+    def on_overtaken(self, body: int) -> None:
+        """Note that the next request has arrived before one of this size."""
+        if body > LARGE and not self._no_pipelining:
+            self._no_side_by_side.begin()
+        else:
+            self._gap = min(1.0, 1.5 * self._gap)
+
+    def on_dropped(self) -> None:
+        """Note that a request behind another on one connection got no result. Some proxies cannot handle that."""
+        self._no_pipelining.begin()

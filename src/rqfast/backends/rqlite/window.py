@@ -1,0 +1,161 @@
+"""The requests of a client that are in flight, in their order. It does no I/O, and reads no clock.
+
+Each request names the one that it follows, and the database refuses it unless that very one was applied. Only the first
+is repeated after trouble, given up, or reported to its callers. docs/design.md has the rules.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from .link import LARGE, Link
+
+# Nothing more is sent behind a request that is late by this many seconds. In an outage, calls are better off unsent.
+MAX_LATENESS = 0.5
+
+
+class Fate(enum.Enum):
+    """How a request has ended."""
+
+    APPLIED = "applied"
+    NOT_APPLIED = "not applied, and never will be"
+    UNKNOWN = "unknown"
+
+
+@dataclass(eq=False, slots=True)
+class Flight:
+    """A request in the window.
+
+    Attributes:
+        wake: is called when the requests before it have changed.
+        is_aside: no request depends on it.
+        is_costly: its statements cost a node more than its rows, so two such requests are slower than one.
+        after: the request that it depends on.
+        lane, number: no other request that can be followed has both. The number is 0 until it is needed.
+        body: its size in bytes.
+        sent_at: when its last copy was written. Infinity if there is none that others can follow.
+        first_at: since when no request is before it.
+        post: that copy, for the request that uses the same connection.
+        is_piped: that copy was written behind another request.
+        was_early: a copy has arrived before `after` was applied.
+        is_troubled: a copy has failed in another way, or its callers have left.
+    """
+
+    wake: Callable[[], None]
+    is_aside: bool = False
+    is_costly: bool = False
+    after: Flight | None = None
+    is_followed: bool = False
+    lane: str = ""
+    number: int = 0
+    body: int = 0
+    sent_at: float = math.inf
+    first_at: float = math.inf
+    post: Any = None
+    is_piped: bool = False
+    was_early: bool = False
+    is_troubled: bool = False
+    fate: Fate = Fate.NOT_APPLIED
+
+    @property
+    def began_at(self) -> float:
+        """Since when a node can work on it."""
+        return max(self.sent_at, self.first_at) if self.is_piped else self.sent_at
+
+
+class Window:
+    """Decides when the next request leaves, and on which connection."""
+
+    def __init__(self) -> None:
+        self.link = Link()
+        self._flights: list[Flight] = []
+        # A request was not applied. Those behind it must end before their calls can be sent again.
+        self._is_broken = False
+        self._replied_at = -math.inf
+
+    def add(self, flight: Flight, now: float) -> None:
+        if not self._flights:
+            flight.first_at = now
+        for earlier in reversed(self._flights):
+            if not earlier.is_aside:
+                flight.after, earlier.is_followed = earlier, True
+                break
+        self._flights.append(flight)
+
+    def is_first(self, flight: Flight) -> bool:
+        return self._flights[0] is flight
+
+    @property
+    def highest_number(self) -> int:
+        return max(flight.number for flight in self._flights)
+
+    def pause(self, now: float, flight: Flight | None = None) -> float:
+        """Return the seconds until a new request may leave, or a copy of `flight`. Infinity means after a change."""
+        earlier = self._flights if flight is None else self._before(flight)
+        if not earlier:
+            return 0.0
+        times, bodies = [one.sent_at for one in earlier], [one.body for one in earlier]
+        # A copy that left before that of an earlier request will be refused, and so would all behind it.
+        if self._is_broken or times != sorted(times) or any(one.is_troubled for one in earlier):
+            return math.inf
+        if now - earlier[0].first_at > 2 * self.link.trip + MAX_LATENESS or not self.link.has_room(bodies):
+            return math.inf
+        # Small requests leave the shared connection, where commits cannot overlap. But they must not overtake.
+        if len(earlier) > 1 and earlier[-1].is_piped and max(bodies) <= LARGE:
+            return math.inf
+        is_cheap = len(earlier) == 1 and not earlier[0].is_costly
+        return max(0.0, times[-1] + self.link.gap(is_cheap) - now)
+
+    def _before(self, flight: Flight) -> list[Flight]:
+        return self._flights[: self._flights.index(flight)]
+
+    def follows_large(self, flight: Flight) -> bool:
+        return any(one.body > LARGE for one in self._before(flight))
+
+    def post_before(self, flight: Flight, now: float) -> Any:
+        """Return the `post` behind which to write a copy, or None for a connection of its own."""
+        earlier = self._before(flight)
+        shares = self.link.shares_connection([one.body for one in earlier], flight.body, now - earlier[0].began_at)
+        return earlier[-1].post if shares else None
+
+    def on_sent(self, flight: Flight, now: float) -> None:
+        flight.sent_at = now
+        for later in self._flights[1:]:
+            later.wake()
+
+    def on_early(self, flight: Flight) -> None:
+        after = flight.after
+        if flight.is_piped and after is not None and after.fate is Fate.APPLIED and after.sent_at <= flight.sent_at:
+            # It cannot have overtaken. This is the reply to a later request, because a proxy has dropped this one.
+            self.link.on_dropped()
+        flight.was_early, flight.sent_at = True, math.inf
+
+    def on_no_result(self, flight: Flight) -> None:
+        flight.is_troubled = True
+        if flight.is_piped:
+            self.link.on_dropped()
+
+    def end(self, flight: Flight, now: float) -> None:
+        """Remove a request, after its callers have their results."""
+        if flight.fate is Fate.APPLIED:
+            self._learn(flight, now)
+        self._flights.remove(flight)
+        has_failed = flight.is_followed and flight.fate is not Fate.APPLIED
+        self._is_broken = bool(self._flights) and (self._is_broken or has_failed)
+        flight.after = flight.post = None
+        if self._flights:
+            self._flights[0].first_at = min(self._flights[0].first_at, now)
+        for later in self._flights:
+            later.wake()
+
+    def _learn(self, flight: Flight, now: float) -> None:
+        after = flight.after
+        if flight.was_early and after is not None and not (after.was_early or after.is_troubled):
+            self.link.on_overtaken(after.body)
+        if flight.sent_at <= now and not flight.is_troubled:
+            self.link.on_reply(flight.body, now - flight.sent_at, now - self._replied_at)
+        self._replied_at = now
