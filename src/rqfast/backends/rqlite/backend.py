@@ -20,7 +20,8 @@ from ..hub.client import HubClient
 from ..upkeep import Upkeep
 from .cluster import Cluster
 from .http import EXECUTE, READ_SNAPSHOT, READ_WEAK, RqliteClient, deadline_in
-from .lane import Lane, read_lane_numbers
+from .lane import Lane
+from .lane_reads import read_lane_numbers
 from .link import MAX_IN_FLIGHT
 from .replies import ReplyKind, too_large
 from .request_size import RequestSize

@@ -8,7 +8,6 @@ import time
 import uuid
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
 
 import orjson
 
@@ -27,19 +26,17 @@ from ...errors import (
 )
 from ...options import default_worker_id
 from ...sql import Statements
-from ..base import Rows
 from ..clock import QueueClock
 from ..hub.client import HubClient
 from .copies import unless_answered
-from .http import EXECUTE, READ_LINEARIZABLE, SILENCE_TIMEOUT, RqliteClient, deadline_in
+from .http import EXECUTE, SILENCE_TIMEOUT, RqliteClient, deadline_in
+from .lane_reads import read_lane_numbers, read_reason, read_results
 from .leader import lookup_pause
 from .post import Post
 from .replies import FOLLOW, ReplyKind, SendResult, too_large
 from .request_size import MIN_BODY, RequestSize
 from .retry import MAX_COPIES, Action, RequestState, next_step
 from .window import Fate, Flight, Window
-
-T = TypeVar("T")
 
 # The database deletes a lane's row after an idle day. Register a new one long before that.
 MAX_IDLE = 6 * 3600.0
@@ -373,15 +370,10 @@ class Lane:
             progress.was_refused &= not isinstance(error, SchemaError)
             raise error
         progress.was_refused |= self._flight.is_followed and _was_rolled_back(error)
-        if isinstance(error, DuplicateMessage):
-            known = await self._query_reason("dedup_known", orjson.dumps(batch.new_ids()).decode(), _seqs)
-            if not known:
-                return None
-            error = DuplicateMessage(known)
-        elif isinstance(error, TransactionRefused) and (batch.acks_count > 1 or batch.has_run_acks):
-            error = TransactionRefused(await self._query_reason("ack_lost", program.requests[0].acks, _positions))
-        progress.must_use_up_number = progress.ambiguous
-        return error
+        reason = await read_reason(self.client, self.statements, batch, program, error, self._until_abandoned())
+        if reason is not None:
+            progress.must_use_up_number = progress.ambiguous
+        return reason
 
     async def _parse_reply(
         self, batch: Batch, program: Program, step: Action, result: SendResult
@@ -399,7 +391,7 @@ class Lane:
                     return True, replies[0]
             # The request was applied. Never report otherwise, even if the read fails.
             self.progress.unsure = self._flight.is_troubled = True
-            replies = await self._reread_results(program)
+            replies = await read_results(self.client, program, MAX_WAIT)
         except MalformedReply as garbled:
             self.progress.unsure, self.progress.text = True, str(garbled)
             self.window.on_no_result(self._flight)
@@ -532,56 +524,8 @@ class Lane:
             self.progress.open -= 1
             self.progress.unsure = True
 
-    async def _query_reason(self, name: str, parameter: str, reads: Callable[[Rows], T]) -> T:
-        """Read why a request was refused."""
-        return await self.client.send_until_answered(
-            READ_LINEARIZABLE,
-            [[self.statements.queue[name], parameter]],
-            lambda rows: reads(rows[0]),
-            names=[name],
-            deadline=self._until_abandoned(),
-        )
-
-    async def _reread_results(self, program: Program) -> list[Reply] | None:
-        """Read the results of an applied request, None if the row is gone."""
-        slots: list[list[Any] | None] = [[] for _ in program.names]
-        reads = program.reread_statements()
-        rows = await self.client.send_until_answered(
-            READ_LINEARIZABLE,
-            [statement for _, statement in reads],
-            list,
-            names=["read again"] * len(reads),
-            deadline=deadline_in(MAX_WAIT),
-        )
-        for (slot, _), found in zip(reads, rows, strict=True):
-            slots[slot] = found
-        return program.replies(slots, again=True)
-
-
-async def read_lane_numbers(
-    client: RqliteClient, statements: Statements, lanes: list[str], timeout: float
-) -> dict[str, int]:
-    """Return the number of the last applied request of each lane. A lane that is gone is missing."""
-    return await client.send_until_answered(
-        READ_LINEARIZABLE,
-        [[statements.opening["lane_numbers"], orjson.dumps(lanes).decode()]],
-        lambda rows: {str(lane): int(number) for lane, number in rows[0]},
-        names=["lane_numbers"],
-        deadline=deadline_in(timeout),
-    )
-
 
 def _was_rolled_back(error: Exception) -> bool:
     """Return True if a guard or a statement of the user made the database undo the whole request."""
     refused = isinstance(error, TransactionRefused | DuplicateMessage)
     return refused or (isinstance(error, StatementError) and error.is_users)
-
-
-def _seqs(rows: Rows) -> dict[str, int]:
-    """Return the seq of each known dedup id."""
-    return {str(dedup_id): int(seq) for dedup_id, seq in rows}
-
-
-def _positions(rows: Rows) -> set[int]:
-    """Return the positions of the lost acks."""
-    return {int(place) for place in orjson.loads(rows[0][0])}
