@@ -24,7 +24,6 @@ cdef class Batcher:
     """
 
     cdef readonly Py_ssize_t max_rows
-    cdef public Py_ssize_t max_size
     cdef Py_ssize_t usual_rows
     cdef bint overlaps
     cdef Streams streams
@@ -39,11 +38,19 @@ cdef class Batcher:
 
     def __init__(self, Py_ssize_t max_rows, Py_ssize_t max_size, *, bint overlaps=False, Streams streams=None):
         self.max_rows = self.usual_rows = max_rows
-        self.max_size = max_size
         self.overlaps = overlaps
         self.streams = Streams() if streams is None else streams
         self.calls = WaitingCalls(max_rows, max_size)
         self.in_flight = []
+
+    @property
+    def max_size(self):
+        """The bytes of a batch. A dispatcher keeps them up to date."""
+        return self.calls.max_size
+
+    @max_size.setter
+    def max_size(self, Py_ssize_t size):
+        self.calls.max_size = size
 
     cpdef Py_ssize_t waiting(self):
         """Count waiting operations."""
@@ -103,7 +110,7 @@ cdef class Batcher:
     cdef Batch _fill(self):
         cdef Batch batch
         cdef BatchFiller filler = BatchFiller.__new__(BatchFiller)
-        filler.waiting, filler.max_rows, filler.max_size = self.calls, self._next_rows(), self.max_size
+        filler.waiting, filler.max_rows, filler.max_size = self.calls, self._next_rows(), self.calls.max_size
         for batch in self.in_flight:
             if batch.is_aside:
                 filler.aside = batch

@@ -195,6 +195,11 @@ class Producers:
     async def publishes_next_to_import(self):
         await self._next_to_import(lambda: self.publish(("b", [next(self._ids), ""])))
 
+    async def move_away(self):
+        self.many([self.row("a") for _ in range(self.scenario.count)])
+        await asyncio.sleep(0.5)
+        self.scenario.round_trip = 0.08
+
     async def ack_behind_import(self):
         await self.queue.purge("warm-up")
         await self.publish(self.row("a"))

@@ -95,7 +95,9 @@ def test_the_model_notices_a_database_that_accepts_any_number(play):
 def test_the_model_notices_a_weaker_check_of_the_previous_request(play, size, check):
     """The second request is given up, and a copy of the third arrives at some time after that."""
     faults = [{2: ("413", 0), 3: ("doubled", n / 25)} for n in range(1, 8)]
-    scenarios = [partial(Scenario, size=size, faults=one) for one in faults]
+    scenarios = [
+        partial(Scenario, program=program, size=size, faults=one) for one in faults for program in ("publish", "many")
+    ]
     for scenario in scenarios:
         passes(play, scenario())
     assert any(play(scenario(rewrite=partial(re.sub, r"n=\?5", check))).broken for scenario in scenarios)
@@ -119,10 +121,25 @@ def test_the_window_follows_the_round_trip(play, program, size):
     assert bool(far.pipelined) == bool(size) and not far.refusals
 
 
+@sizes
+def test_the_window_grows_for_a_new_leader_that_is_further_away(play, size):
+    faults = {5: ("leader dead", 1)}
+    result = passes(play, Scenario(program="move_away", size=size, count=200, round_trip=0.001, faults=faults))
+    assert result.max_in_flight >= 6
+
+
 def test_large_requests_do_not_pile_up_before_a_slow_node(play):
     result = passes(play, Scenario(program="publishes_next_to_import", size=400_000, count=30, per_byte=4e-7))
     # A request takes 0.32 seconds, and the import has fifteen.
     assert max(seconds(result, "publish")) < 4 * 0.32
+
+
+@pytest.mark.parametrize("rate", [250e3, 500e3])
+def test_a_slow_link_gets_nothing_twice_and_little_at_once(play, rate):
+    result = passes(
+        play, Scenario(program="publishes_next_to_import", size=10_000, count=500, max_batch=5000, per_byte=1 / rate)
+    )
+    assert result.duration < 1.15 * 5e6 / rate and max(seconds(result, "publish")) < 1.5e6 / rate
 
 
 def test_a_publish_passes_the_rows_of_an_import(play):

@@ -343,7 +343,8 @@ class Lane:
         """Return the reply. If an empty request took the number, raise its reason unless smaller requests can help."""
         progress, body = self.progress, self._flight.body
         if reply is not None:
-            self.size.on_reply(body, progress.slow_at - self._used)
+            began = max(self._flight.first_at, self._flight.sent_at + self.window.link.trip)
+            self.size.on_reply(body, time.monotonic() - began)
         elif refusal is not None:
             self.progress = RequestState()
             raise refusal

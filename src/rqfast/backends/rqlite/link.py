@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 MAX_IN_FLIGHT = 8
 # Another request in flight pays only if it saves about this many seconds. A cheap second one always does.
 SECONDS_A_REQUEST = 0.01
@@ -13,6 +15,10 @@ TRIPS_OF_WORK = 1.25
 MAX_SIDE_BY_SIDE = 0.3
 # The bytes a second that a link is taken to carry until it is measured.
 FIRST_RATE = 25e6
+# Until then, nothing follows this many bytes. On a slow link, each later call would wait for them.
+FIRST_BYTES = 750_000
+# How many large requests get their own connections after a shared one has failed.
+PIPELINING_BAN = 128
 # The weight of a new measurement.
 WEIGHT = 0.25
 
@@ -48,11 +54,12 @@ class Link:
 
     def __init__(self) -> None:
         self.trip: float = 0.0
+        self._node = ""
         # What a large request takes beyond the round trip, in seconds for each byte.
         self._cost = 1 / FIRST_RATE
         self._is_measured = False
         self._gap = 1 / (MAX_IN_FLIGHT - 1)
-        self._no_pipelining = Ban(128)
+        self._no_pipelining = Ban(PIPELINING_BAN)
         self._no_side_by_side = Ban(2)
 
     def gap(self, is_cheap: bool) -> float:
@@ -61,6 +68,8 @@ class Link:
 
     def has_room(self, bodies: list[int]) -> bool:
         """Return whether another request is useful behind those with these sizes."""
+        if not self._is_measured and sum(bodies) > FIRST_BYTES:
+            return False
         if len(bodies) < 2:
             return True
         if len(bodies) >= min(MAX_IN_FLIGHT, 2 + int(self.trip / SECONDS_A_REQUEST)):
@@ -81,11 +90,14 @@ class Link:
             return True
         return bodies[0] * self._cost > MAX_SIDE_BY_SIDE or (0.9 * bodies[0] - body) * self._cost > 2 * head_start
 
-    def on_reply(self, body: int, seconds: float, since_last: float) -> None:
+    def on_reply(self, node: str, body: int, is_piped: bool, seconds: float, since_last: float) -> None:
         """Learn from a request that took `seconds`, and was answered `since_last` seconds after the one before it."""
-        # The time behind other requests, also those of other clients, is not the round trip. So it rises only in steps.
-        is_alone = body <= LARGE and seconds <= since_last
-        self.trip = min(seconds, self.trip * (1 + WEIGHT) + 1e-5 if is_alone else self.trip)
+        if self._node not in ("", node):
+            self.trip, self._no_pipelining = math.inf, Ban(PIPELINING_BAN)
+        elif body <= LARGE and not is_piped:
+            # The time behind other requests, also of other clients, is not the round trip. So it rises only in steps.
+            self.trip = self.trip * (1 + WEIGHT) + 1e-5
+        self._node, self.trip = node, min(seconds, self.trip)
         if body > LARGE:
             cost = max(1e-4, min(seconds - self.trip, since_last)) / body
             if self._is_measured:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 # nginx refuses more than 1 MiB by default.
 MAX_BODY = 1_000_000
+# The size before anything is known of the link. Giving up a request wastes those behind it too.
+FIRST_BODY = 300_000
 # A request of this size is never split, because its statements alone can be half as large.
 MIN_BODY = 8_000
 # A large request that has no reply after this many seconds, or after a quarter of the timeout, is slow.
@@ -22,7 +24,7 @@ class RequestSize:
 
     def __init__(self, timeout: float) -> None:
         self.slow: float = min(SLOW_SECONDS, timeout / 4)
-        self._accepted = self._carried = MAX_BODY
+        self._accepted, self._carried = MAX_BODY, FIRST_BODY
         # JSON with its quotes escaped stays below this, so the first request need not be made twice.
         self._growth = 1.4
 
@@ -51,7 +53,7 @@ class RequestSize:
         self._carried = max(MIN_BODY // 2, min(self._carried, body // 8))
         self.fits(size, body)
 
-    def on_reply(self, body: int, seconds_left: float) -> None:
-        """Send more again if a full request had this long before it would have been slow."""
-        if body > self._carried / 2 and seconds_left > self.slow / 2:
-            self._carried = min(MAX_BODY, self._carried * 2)
+    def on_reply(self, body: int, seconds: float) -> None:
+        """Send more if a request was far from slow. It took `seconds`, apart from the round trip."""
+        factor = min(5, 0.4 * self.slow / max(seconds, 1e-6))
+        self._carried = max(self._carried, min(MAX_BODY, int(body * factor)))

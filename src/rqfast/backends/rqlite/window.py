@@ -157,5 +157,7 @@ class Window:
         if flight.was_early and after is not None and not (after.was_early or after.is_troubled):
             self.link.on_overtaken(after.body)
         if flight.sent_at <= now and not flight.is_troubled:
-            self.link.on_reply(flight.body, now - flight.sent_at, now - self._replied_at)
+            self.link.on_reply(
+                flight.post.node, flight.body, flight.is_piped, now - flight.sent_at, now - self._replied_at
+            )
         self._replied_at = now
