@@ -5,8 +5,10 @@ from __future__ import annotations
 import math
 
 MAX_IN_FLIGHT = 8
-# Another request in flight pays only if it saves about this many seconds. A cheap second one always does.
-SECONDS_A_REQUEST = 0.01
+# A second request is always worth it, and one more for each such part of the round trip, in seconds.
+SECONDS_A_REQUEST = 0.005
+# The least time after a costly request, in seconds. If its reply comes sooner, one larger request is faster than two.
+COSTLY_GAP = 0.01
 # A larger body takes noticeable time to send and to parse, so the next request could overtake it.
 LARGE = 16_000
 # The work that waits behind the first request lasts for this many round trips. One would leave no room for delays.
@@ -62,9 +64,9 @@ class Link:
         self._no_pipelining = Ban(PIPELINING_BAN)
         self._no_side_by_side = Ban(2)
 
-    def gap(self, is_cheap: bool) -> float:
+    def gap(self, is_costly: bool) -> float:
         """Return the seconds between two requests. A burst must not use up the window, nor jitter reorder them."""
-        return max(self.trip * self._gap, 0.0 if is_cheap else SECONDS_A_REQUEST)
+        return max(self.trip * self._gap, COSTLY_GAP if is_costly else 0.0)
 
     def has_room(self, bodies: list[int]) -> bool:
         """Return whether another request is useful behind those with these sizes."""

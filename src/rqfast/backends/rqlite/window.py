@@ -107,8 +107,7 @@ class Window:
         # Small requests leave the shared connection, where commits cannot overlap. But they must not overtake.
         if len(earlier) > 1 and earlier[-1].is_piped and max(bodies) <= LARGE:
             return math.inf
-        is_cheap = len(earlier) == 1 and not earlier[0].is_costly
-        return max(0.0, times[-1] + self.link.gap(is_cheap) - now)
+        return max(0.0, times[-1] + self.link.gap(earlier[-1].is_costly) - now)
 
     def _before(self, flight: Flight) -> list[Flight]:
         return self._flights[: self._flights.index(flight)]
