@@ -4,7 +4,7 @@ cdef enum:
     # The pairs of parameters in each statement.
     BOUND_PAIRS = 100
     # Below these sizes, the server needs longer for the parameters than it saves: the mean of the events, and their sum.
-    MIN_BOUND_MEAN = 1 << 10
+    MIN_BOUND_MEAN = 900
     MIN_BOUND_SUM = 1 << 15
 
 
