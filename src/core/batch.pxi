@@ -78,7 +78,7 @@ cdef class Batch:
     # The lowest number among its messages.
     cdef long long first_made
 
-    def __init__(self):
+    def __cinit__(self):
         self.first_passed = self.first_made = LLONG_MAX
         self.acks = []
         self.others = []
