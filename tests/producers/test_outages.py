@@ -424,7 +424,10 @@ def test_publish_many_stores_nothing_behind_a_refused_row(site, connect):
 def test_nothing_overtakes_a_request_whose_outcome_is_unknown(site, connect):
     queue = connect(max_batch=1)
     held = site.proxy.hold_request(contains("first"), count=None)
-    futures = [queue.publish_soon("g", event) for event in ("first", "second")]
+    futures = [queue.publish_soon("g", "first")]
+    # Before the client knows of trouble, the second message could follow, and its outcome would be unknown too.
+    held.wait(2)
+    futures.append(queue.publish_soon("g", "second"))
     with pytest.raises(OutcomeUnknown):
         queue.flush()
     assert [type(future.exception()) for future in futures] == [OutcomeUnknown, Unavailable]
