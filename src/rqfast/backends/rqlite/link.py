@@ -15,7 +15,7 @@ LARGE = 16_000
 TRIPS_OF_WORK = 1.25
 # If a large request takes longer, in seconds, the bandwidth is probably the limit. Two connections would share it.
 MAX_SIDE_BY_SIDE = 0.3
-# The bytes a second that a link is taken to carry until it is measured.
+# The bytes a second that a link is assumed to carry until it is measured.
 FIRST_RATE = 25e6
 # Until then, nothing follows this many bytes. On a slow link, each later call would wait for them.
 FIRST_BYTES = 750_000
@@ -82,7 +82,7 @@ class Link:
         return size * self._cost >= TRIPS_OF_WORK * self.trip
 
     def shares_connection(self, bodies: list[int], body: int, head_start: float) -> bool:
-        """Return whether a request goes on the connection of the last one. The first began `head_start` seconds ago.
+        """Return whether to reuse the previous request's connection. The oldest began `head_start` seconds ago.
 
         There it cannot overtake. But on its own connection, a node reads and replicates it while it applies the other.
         """

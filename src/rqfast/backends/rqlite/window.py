@@ -38,8 +38,8 @@ class Flight:
         lane, number: no other request that can be followed has both. The number is 0 until it is needed.
         body: its size in bytes.
         sent_at: when its last copy was written. Infinity if there is none that others can follow.
-        first_at: since when no request is before it.
-        post: that copy, for the request that uses the same connection.
+        first_at: when it became the oldest request.
+        post: its last copy, for the request that uses the same connection.
         is_piped: that copy was written behind another request.
         was_early: a copy has arrived before `after` was applied.
         is_troubled: a copy has failed in another way, or its callers have left.
@@ -63,7 +63,7 @@ class Flight:
 
     @property
     def began_at(self) -> float:
-        """Since when a node can work on it."""
+        """When a node could start to work on it."""
         return max(self.sent_at, self.first_at) if self.is_piped else self.sent_at
 
 
