@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from rqfast import RqfastError
-from rqfast._core import Batch, Reply, Request
+from rqfast._core import Batch, Program, Reply, Request
 from rqfast.backends.hub.connection import HubConnection
 from rqfast.backends.rqlite.backend import RqliteBackend
 from rqfast.backends.rqlite.lane import Lane
@@ -30,8 +30,8 @@ SEEDS = range(100)
 # Seeds that find a mistake quickly. They are tried first.
 FIRST_SEEDS = {
     "lost settlements stay in the first lane": 131,
-    "a hub forgets that a copy is in flight": 18,
-    "a request is sent after its callers got an error": 16,
+    "a hub forgets that a copy is in flight": 7,
+    "a request is sent after its callers got an error": 26,
 }
 
 
@@ -90,13 +90,14 @@ async def take_new_lane(self: Any, batch: Batch) -> Reply | None:
     return reply
 
 
-async def reuse(self: Any, batch: Batch) -> Reply | None:
-    return None if self.progress.abandoned else await send_until_decided(self, batch)
+async def reuse(self: Any, batch: Batch, program: Program) -> Reply | None:
+    return None if self.progress.abandoned else await send_until_decided(self, batch, program)
 
 
-async def skip(self: Any, batch: Batch) -> Reply | None:
-    self._number += self.progress.abandoned
-    return await reuse(self, batch)
+async def skip(self: Any, batch: Batch, program: Program) -> Reply | None:
+    if self.progress.abandoned:
+        self._record_number(self._number + 1)
+    return await reuse(self, batch, program)
 
 
 class AnyGroup:
@@ -142,7 +143,9 @@ HABITS = {
 
 
 @pytest.mark.parametrize("mistake", EDITS | PATCHES)
-def test_the_model_finds_a_mistake(monkeypatch: pytest.MonkeyPatch, mistake: str) -> None:
+def test_the_model_finds_a_mistake(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, mistake: str
+) -> None:
     statements = Statements(None)
     if mistake in EDITS:
         EDITS[mistake].apply(statements)
@@ -152,5 +155,7 @@ def test_the_model_finds_a_mistake(monkeypatch: pytest.MonkeyPatch, mistake: str
         try:
             simulate(seed, SECONDS, statements, **HABITS.get(mistake, BUSY))
         except (AssertionError, RqfastError):
+            crashes = [record.exc_info[0] for record in caplog.records if record.exc_info]
+            assert not {TypeError, AttributeError} & set(crashes), "the patch no longer fits the code"
             return
     pytest.fail(f"not found in {len(SEEDS)} runs")
