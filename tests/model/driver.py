@@ -187,7 +187,7 @@ def _request(world: World, habits: Habits) -> None:
             news = [Pub(choose.choice(habits.groups)) for _ in range(count)]
             world.request("A", news, behind=choose.choice(habits.behind), fate=choose.choice(habits.fates), stored=True)
     if habits.races and choose.random() < habits.races:
-        plans = {name: _calls(habits, is_crowded) for name in "AB"}
+        plans = {name: _calls(habits, is_crowded) for name in world.clients}
         world.race(plans, choose.choice(habits.behind))
         return
     world.request(

@@ -47,7 +47,7 @@ def has_seen(counts: Counter[str], *what: str) -> None:
 
 @pytest.mark.parametrize("seed", [11, 30])
 def test_several_processes_write_one_file_and_are_killed_between_two_statements(tmp_path: Path, seed: int) -> None:
-    """Three lanes, each with its own process. The order of simultaneous requests is up to SQLite."""
+    """Three clients, with a process for each lane. The order of simultaneous requests is up to SQLite."""
     with closing(FileStore(tmp_path / "queue.db")) as store:
         counts = drive_on(store, Statements(None), None, seed, ON_A_FILE, races=0.6, **BUSY)
     has_seen(counts, *SEEN)

@@ -119,7 +119,7 @@ class Flight:
 
 
 class World(Judge):
-    """One queue in a database, its oracle, two clients, and the leases of the workers."""
+    """One queue in a database, its oracle, three clients, and the leases of the workers."""
 
     def __init__(
         self,
@@ -132,7 +132,7 @@ class World(Judge):
         self.texts = StatementTexts(statements.queue, False, statements.operate, statements.operations)
         self.now = 1000.0
         self.spent: list[Lease[Any]] = []
-        self.clients = {"A": Client("A", 1, 6, 40.0), "B": Client("B", 2, 100, 15.0)}
+        self.clients = {"A": Client("A", 1, 6, 40.0), "B": Client("B", 2, 100, 15.0), "C": Client("C", 1, 100, 15.0)}
         self._events = 0
         self._crashes = 0
         self._is_expiring = False
