@@ -161,8 +161,8 @@ def test_it_fails_when_the_client_is_broken(tmp_path: Path, broken: str, rules: 
     groups = ("--groups", "80") if broken == "remove-limit" else ()
     # Another worker could end the starvation early.
     alone = ("--workers", "1", "--subscribers", "0", "--kill-every", "0", "--backlog", "600") * (broken == "starve")
-    # The worker that acknowledges late must live until then. The unknown rows of a killed import would hide strays.
-    spared = ("--kill-every", "0") * (broken in ("ack-twice", "stray"))
+    # The worker that acknowledges late must live until then.
+    spared = ("--kill-every", "0") * (broken == "ack-twice")
     # With this seed, the first rounds of the bulk producers are long enough for each fault.
     seed = ("--seed", "1") * issubclass(FAULTY_CLIENTS[broken], FaultyProducer)
     done = soak(tmp_path, "q.db", *groups, *alone, *spared, *seed, **{VARIABLE: broken})

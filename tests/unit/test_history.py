@@ -647,6 +647,12 @@ def test_stats_that_tell_too_many_at_the_end_are_found(history: History) -> None
     assert history.end(messages=1).violated() == {"stats"}
 
 
+def test_an_unknown_outcome_excuses_no_stray_message_at_the_end(history: History) -> None:
+    history.settle("ack", filled(history, 1).claim("m1"), UNKNOWN)
+    history.sent["stray"] = ("other", 999)
+    assert history.end("stray").violated() == {"left", "stats"}
+
+
 @pytest.mark.parametrize("messages", [1, 4])
 def test_stats_on_the_way_that_cannot_be_are_found(history: History, messages: int) -> None:
     filled(history, 3)

@@ -297,12 +297,16 @@ class _Checker:
             for message in self._history.messages.values()
             if not message.publishes[0][0].producer or message.was_enqueued or message.id in self._left
         )
+        last_call, last = known[-1]
         for call, stats in known:
             low, high = bounds.at(call.begun, call.ended or NEVER)
+            if call is last_call and self._final_lists:
+                # The lists settle each unknown outcome, so none excuses an extra message.
+                listed = _CountBounds(one for one in self._history.messages.values() if one.id in self._left)
+                high = max(low, listed.at(call.begun, call.ended or NEVER)[1])
             if not low <= stats.messages + stats.dead <= high:
                 text = f"stats() returned {stats.messages} messages and {stats.dead} dead letters"
                 self._add("stats", f"{text}, but there were {low} to {high} in total", call)
-        last_call, last = known[-1]
         for call in self._final_lists:
             count = last.messages if call.name == "left" else last.dead
             if count != len(call.held):
