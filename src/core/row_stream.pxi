@@ -65,6 +65,9 @@ cdef class RowStream(Stream):
         self.unsent = []
         self.fences = set()
         self.inherited = {}
+
+    def begin(self):
+        """Note that the call's arguments are valid. From now on, `end` must follow."""
         self.streams.running[self] = _calls_made
 
     @property

@@ -1,6 +1,7 @@
 """The source of a `publish_many` may be slow or endless, and the program may be interrupted."""
 
 import asyncio
+import gc
 import itertools
 import re
 import signal
@@ -204,3 +205,17 @@ def test_a_message_keeps_nothing_of_one_whose_memory_it_uses(site):
     assert [message.event for message in found] == list(range(10_000))
     assert {(message.rank, message.key) for message in found} == {(0, None)}
     assert queue.claim().group_id == "second"
+
+
+@pytest.mark.parametrize(("rows", "resume", "error"), [(7, None, TypeError), ([], "", rqfast.InvalidMessage)])
+def test_a_refused_call_leaves_nothing_behind(tmp_path, rows, resume, error):
+    def objects_after(calls):
+        for _ in range(calls):
+            with pytest.raises(error):
+                queue.publish_many(rows, resume=resume)
+        gc.collect()
+        return len(gc.get_objects())
+
+    with rqfast.connect(tmp_path / "queue.db") as queue:
+        before = objects_after(10)
+        assert objects_after(2000) < before + 2000

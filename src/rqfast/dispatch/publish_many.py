@@ -86,6 +86,7 @@ class RowFeed:
 
     def begin(self, rows: Iterable[Any] | AsyncIterable[Any]) -> None:
         """Prepare for this source. Any source but a list may be slow."""
+        self.stream.begin()
         if type(rows) not in (list, tuple):
             stream = self.stream
             stream.clock, stream.on_unsent = time.monotonic, partial(self._sender.send_rows_later, stream)
