@@ -23,6 +23,7 @@ URLS = {host: f"http://{host}:4001" for host in HOSTS}
 FAULTS = (
     *("lost cut", "lost silent", "reply cut", "reply silent", "late", "late cut", "doubled", "413", "502", "reply 502"),
     *("late 502", "leader dead", "leader silent", "leader redirecting", "outage dead", "outage silent"),
+    "snapshot",  # No write is answered for a while, but they keep their order.
 )
 # What a proxy does with a pipelined request. One that "drops" it still answers later requests of that connection.
 PROXIES = ("drops", "stalls", "closes")
@@ -185,6 +186,7 @@ class Network:
         self.loop, self.scenario, self.dice, self.result = loop, scenario, dice, result
         self.connections, self.copies, self.is_counting = [], [], False
         self.leader, self._elected_at, self._sent = dice.choice(HOSTS), 0.0, 0.0
+        self._stalled_until = 0.0
         self._states = dict.fromkeys(HOSTS, ("up", 0.0))
         # Only a clock with a skew replaces SQLite's time functions.
         with patch("sqlite3.connect", partial(sqlite3.connect, uri=True)):
@@ -218,6 +220,8 @@ class Network:
         if fault:
             self.result.faults.append((fault, seconds, len(request.body)))
             self.note(connection, request, f"FAULT {fault}, {seconds:.3f} s")
+        if fault == "snapshot":
+            self._stalled_until = self.loop.now + seconds
         kind, _, state = fault.partition(" ")
         for host in {"leader": [self.leader], "outage": HOSTS}.get(kind, ()):
             self._states[host] = state, self.loop.now + seconds + (kind == "leader") * 2 * self.scenario.timeout
@@ -264,7 +268,7 @@ class Network:
         self.result.refusals += bool(re.search(r"NOT NULL constraint failed: \S*lanes?\.at", errors))
         self.note(connection, request, f"{status} {errors}")
         if path == "/db/execute" and status == 200:
-            await asyncio.sleep(self.scenario.per_commit)
+            await asyncio.sleep(max(self.scenario.per_commit, self._stalled_until - self.loop.now))
         return status, headers, content
 
     def _run(self, path, options, request):

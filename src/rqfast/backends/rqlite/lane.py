@@ -516,7 +516,7 @@ class Lane:
         elsewhere = leader is not None and leader not in copies.values()
         # The reply may have been lost, so after a while send to the same node again.
         if elsewhere or asyncio.get_running_loop().time() >= self.progress.again_at:
-            self.window.on_no_result(self._flight)
+            self._flight.is_troubled = self._flight.was_silent = True
             self._send_copy(leader or last, *self._encode(program))
         if len(copies) > MAX_COPIES:
             oldest = next(iter(copies))

@@ -72,6 +72,10 @@ class Post:
         self._pieces: list[bytes] = []
         self._reply: HttpReply | None = None
 
+    @property
+    def is_answered(self) -> bool:
+        return self._reply is not None
+
     async def reply(self, endpoint: Endpoint) -> HttpReply:
         """Send the request unless that was done, and return the reply. Raises aiohttp's errors."""
         if self._reply is not None:

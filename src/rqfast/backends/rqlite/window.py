@@ -42,6 +42,7 @@ class Flight:
         post: its last copy, for the request that uses the same connection.
         is_piped: that copy was written behind another request.
         was_early: a copy has arrived before `after` was applied.
+        was_silent: it was sent again because no reply came.
         is_troubled: a copy has failed in another way, or its callers have left.
     """
 
@@ -58,6 +59,7 @@ class Flight:
     post: Any = None
     is_piped: bool = False
     was_early: bool = False
+    was_silent: bool = False
     is_troubled: bool = False
     fate: Fate = Fate.NOT_APPLIED
 
@@ -142,6 +144,9 @@ class Window:
         """Remove a request, after its callers have their results."""
         if flight.fate is Fate.APPLIED:
             self._learn(flight, now)
+        # A node that has only stalled, as for a snapshot, answers the first copy too.
+        if flight.was_silent and flight.is_piped and not flight.post.is_answered:
+            self.link.on_dropped()
         self._flights.remove(flight)
         has_failed = flight.is_followed and flight.fate is not Fate.APPLIED
         self._is_broken = bool(self._flights) and (self._is_broken or has_failed)
