@@ -23,8 +23,9 @@ URLS = {host: f"http://{host}:4001" for host in HOSTS}
 FAULTS = (
     *("lost cut", "lost silent", "reply cut", "reply silent", "late", "late cut", "doubled", "413", "502", "reply 502"),
     *("late 502", "leader dead", "leader silent", "leader redirecting", "outage dead", "outage silent"),
-    "snapshot",  # No write is answered for a while, but they keep their order.
 )
+# No write is answered for a while, but they keep their order. In FAULTS, it would change what the known seeds play.
+SNAPSHOT = "snapshot"
 # What a proxy does with a pipelined request. One that "drops" it still answers later requests of that connection.
 PROXIES = ("drops", "stalls", "closes")
 
@@ -220,7 +221,7 @@ class Network:
         if fault:
             self.result.faults.append((fault, seconds, len(request.body)))
             self.note(connection, request, f"FAULT {fault}, {seconds:.3f} s")
-        if fault == "snapshot":
+        if fault == SNAPSHOT:
             self._stalled_until = self.loop.now + seconds
         kind, _, state = fault.partition(" ")
         for host in {"leader": [self.leader], "outage": HOSTS}.get(kind, ()):

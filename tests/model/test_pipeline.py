@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 from tests.model import pipeline
-from tests.model.network import FAULTS, PROXIES
+from tests.model.network import FAULTS, PROXIES, SNAPSHOT
 from tests.model.pipeline import PROGRAMS, Scenario, random_scenario
 from tests.selection import RUN_ALL
 
@@ -45,11 +45,17 @@ def places(shift):
 @sizes
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_fault_at_each_place(play, fault, size):
-    durations = {"late": (0.03, 3, 15), "doubled": (0.03, 0.3, 15), "outage": (1, 15), "snapshot": (3, 15)}
-    durations = durations.get(fault.split()[0], (1,))
+    durations = {"late": (0.03, 3, 15), "doubled": (0.03, 0.3, 15), "outage": (1, 15)}.get(fault.split()[0], (1,))
     for place, program in places(FAULTS.index(fault) + bool(size)):
         for seconds in durations if IS_FULL else [durations[(place + bool(size)) % len(durations)]]:
             assert passes(play, Scenario(program=program, size=size, faults={place: (fault, seconds)})).faults
+
+
+@sizes
+@pytest.mark.parametrize("seconds", [3, 15])
+def test_a_snapshot_at_each_place(play, seconds, size):
+    for place, program in places(bool(size)):
+        assert passes(play, Scenario(program=program, size=size, faults={place: (SNAPSHOT, seconds)})).faults
 
 
 @sizes
@@ -168,6 +174,6 @@ def test_a_client_stops_pipelining_through_a_proxy_that_cannot_take_it(play, pro
 @pytest.mark.parametrize("stall", [1.5, 3, 8])
 def test_a_node_that_stalls_once_is_not_taken_for_such_a_proxy(play, stall):
     scenario = partial(Scenario, size=9000, count=300)
-    calm, stalled = passes(play, scenario()), passes(play, scenario(faults={12: ("snapshot", stall)}))
+    calm, stalled = passes(play, scenario()), passes(play, scenario(faults={12: (SNAPSHOT, stall)}))
     assert stalled.pipelined > 0.8 * calm.pipelined
     assert stalled.duration < calm.duration + stall + 1
