@@ -123,6 +123,7 @@ def test_an_import_of_large_events(route: Route) -> None:
         seqs = queue.publish_many(rows, resume="orders")
         assert not queue.publish_many(rows, resume="orders")
     assert_same(route.stored(), rows, seqs)
+    assert route.proxy is None or route.proxy.pipelined
 
 
 def test_concurrent_publishes_then_claims_and_acks(route: Route) -> None:
