@@ -269,6 +269,7 @@ class Network:
         self.result.refusals += bool(re.search(r"NOT NULL constraint failed: \S*lanes?\.at", errors))
         self.note(connection, request, f"{status} {errors}")
         if path == "/db/execute" and status == 200:
+            self._stalled_until = max(self._stalled_until, self.loop.now) + self.scenario.per_write
             await asyncio.sleep(max(self.scenario.per_commit, self._stalled_until - self.loop.now))
         return status, headers, content
 

@@ -48,6 +48,7 @@ class Scenario:
     jitter: float = 0.0  # Each direction takes up to this many round trips longer.
     per_byte: float = 0.0  # A node takes this time before it applies a request.
     per_commit: float = 0.001  # It takes this time before it replies. Connections overlap in both.
+    per_write: float = 0.0  # It takes this time for one write after another.
     proxy: str | None = None
     faults: dict[int, tuple[str, float]] = field(default_factory=dict)  # Name and duration, by number of the write.
     flaws: dict[int, str] = field(default_factory=dict)  # By position of the message, for PROGRAMS.

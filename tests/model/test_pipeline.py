@@ -135,6 +135,10 @@ def test_the_window_grows_for_a_new_leader_that_is_further_away(play, size):
     assert result.max_in_flight >= 6
 
 
+def test_the_wait_at_a_busy_node_does_not_widen_the_window(play):
+    assert passes(play, Scenario(program="publish", count=200, round_trip=0.004, per_write=0.008)).max_in_flight == 2
+
+
 def test_large_requests_do_not_pile_up_before_a_slow_node(play):
     result = passes(play, Scenario(program="publishes_next_to_import", size=400_000, count=30, per_byte=4e-7))
     # A request takes 0.32 seconds, and the import has fifteen.

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 
 MAX_IN_FLIGHT = 8
-# A second request is always worth it, and one more for each such part of the round trip, in seconds.
-SECONDS_A_REQUEST = 0.005
+# One request is in flight for each such part of the round trip, in seconds. But two are always worth it.
+SECONDS_A_REQUEST = 0.007
 # The least time after a costly request, in seconds. If its reply comes sooner, one larger request is faster than two.
 COSTLY_GAP = 0.01
 # A larger body takes noticeable time to send and to parse, so the next request could overtake it.
@@ -23,6 +23,8 @@ FIRST_BYTES = 750_000
 PIPELINING_BAN = 128
 # The weight of a new measurement.
 WEIGHT = 0.25
+# That of a request behind others. If their delay counted in full, a busy node would get ever more requests at once.
+CROWDED_WEIGHT = 0.01
 
 
 class Ban:
@@ -74,9 +76,11 @@ class Link:
             return False
         if len(bodies) < 2:
             return True
-        if len(bodies) >= min(MAX_IN_FLIGHT, 2 + int(self.trip / SECONDS_A_REQUEST)):
+        # Large requests also spend time in the node, which the round trip leaves out.
+        is_large = max(bodies) > LARGE
+        if len(bodies) >= min(MAX_IN_FLIGHT, int(self.trip / SECONDS_A_REQUEST) + 2 * is_large):
             return False
-        return max(bodies) <= LARGE or not (self._no_pipelining or self._is_enough(sum(bodies[1:])))
+        return not is_large or not (self._no_pipelining or self._is_enough(sum(bodies[1:])))
 
     def _is_enough(self, size: int) -> bool:
         return size * self._cost >= TRIPS_OF_WORK * self.trip
@@ -98,7 +102,8 @@ class Link:
             self.trip, self._no_pipelining = math.inf, Ban(PIPELINING_BAN)
         elif body <= LARGE and not is_piped:
             # The time behind other requests, also of other clients, is not the round trip. So it rises only in steps.
-            self.trip = self.trip * (1 + WEIGHT) + 1e-5
+            was_alone = seconds <= since_last
+            self.trip = self.trip * (1 + (WEIGHT if was_alone else CROWDED_WEIGHT)) + 1e-5
         self._node, self.trip = node, min(seconds, self.trip)
         if body > LARGE:
             cost = max(1e-4, min(seconds - self.trip, since_last)) / body
