@@ -113,7 +113,7 @@ class Backend(RqliteBackend):
             if fault in ("", "late"):
                 answer_with(reply)
 
-        late = world.rnd.uniform(0.5, 8)
+        late = world.rnd.uniform(*world.lateness)
         for more in {"lost": (), "late": (late,), "applied twice": (0, late)}.get(fault, (0,)):
             loop.call_later(world.delay() + more, arrive)
         if fault not in ("", "late"):
@@ -249,6 +249,8 @@ class World:
         self.own, self.guarded, self.crowd = OWN_STATEMENTS, 0.3, self.rnd.choice((4, 12))
         # The share of claims that take a run.
         self.runs = 0.0
+        # The shortest and the longest delay of a late request, in seconds.
+        self.lateness = (0.5, 8)
         vars(self).update(habits)
         self.counts, self.is_calm = Counter[str](), False
         self.tasks: set[asyncio.Task[Any]] = set()

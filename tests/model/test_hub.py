@@ -31,7 +31,6 @@ SEEDS = range(100)
 FIRST_SEEDS = {
     "lost settlements stay in the first lane": 131,
     "a hub forgets that a copy is in flight": 7,
-    "a request is sent after its callers got an error": 26,
 }
 
 
@@ -131,12 +130,13 @@ BUSY: dict[str, Any] = {
     "crowd": 12, "callers": 1, "pace": 20, "timeouts": (10,), "faults": ["reply lost"], "trouble": 0.1,
 }  # fmt: skip
 HASTY = BUSY | {"crowd": 4, "callers": 6, "timeouts": (2,), "faults": ["late"], "trouble": 0.4}
+JUST_LATE = HASTY | {"crowd": 12, "callers": 1, "trouble": 0.8, "lateness": (1.9, 2.2)}
 CALM = BUSY | {"crowd": 5, "pace": 0.3, "faults": ["late"], "trouble": 0.2, "guarded": 1, "own": OWN_STATEMENTS[:1]}
 HABITS = {
     "a hub forgets that a copy is in flight": HASTY | {"callers": 1, "faults": ["reply lost", "no leader"]},
     "a hub trusts the refusal of one of two copies": CALM,
     "a client forgets that a copy is in flight": HASTY,
-    "a request is sent after its callers got an error": HASTY | {"crowd": 12, "callers": 1, "trouble": 0.8},
+    "a request is sent after its callers got an error": JUST_LATE,
     "a number is reused after a timeout": HASTY,
     "a number is skipped after a timeout": HASTY,
 }
