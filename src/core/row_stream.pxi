@@ -67,7 +67,7 @@ cdef class RowStream(Stream):
         self.inherited = {}
 
     def begin(self):
-        """Note that the call's arguments are valid. From now on, `end` must follow."""
+        """Add the stream to the running ones, until `end` is called."""
         self.streams.running[self] = _calls_made
 
     @property

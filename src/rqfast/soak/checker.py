@@ -301,7 +301,7 @@ class _Checker:
         for call, stats in known:
             low, high = bounds.at(call.begun, call.ended or NEVER)
             if call is last_call and self._final_lists:
-                # The lists settle each unknown outcome, so none excuses an extra message.
+                # The final lists show which messages are left, even if the outcome of their calls is unknown.
                 listed = _CountBounds(one for one in self._history.messages.values() if one.id in self._left)
                 high = max(low, listed.at(call.begun, call.ended or NEVER)[1])
             if not low <= stats.messages + stats.dead <= high:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 MAX_IN_FLIGHT = 8
-# One request is in flight for each such part of the round trip, in seconds. But two are always worth it.
+# The round trip divided by these seconds is the number of requests in flight. Two are always allowed.
 SECONDS_A_REQUEST = 0.007
 # The least time after a costly request, in seconds. If its reply comes sooner, one larger request is faster than two.
 COSTLY_GAP = 0.01
@@ -23,7 +23,7 @@ FIRST_BYTES = 750_000
 PIPELINING_BAN = 128
 # The weight of a new measurement.
 WEIGHT = 0.25
-# That of a request behind others. If their delay counted in full, a busy node would get ever more requests at once.
+# A request behind others counts less. Otherwise a busy node would look far away, and get even more requests.
 CROWDED_WEIGHT = 0.01
 
 
