@@ -50,6 +50,10 @@ class Cluster:
                 leader = Named(self._addresses_by_id[name], is_reached and address is not None)
         return leader
 
+    def is_led_by(self, node: str, body: bytes) -> bool:
+        """Return True if a reply of /nodes has this address for its leader."""
+        return any(leads and self.address(advertised) == node for _, advertised, leads, _ in _parse_nodes(body))
+
     @property
     def knows_all(self) -> bool:
         """True if nodes have reported their addresses."""

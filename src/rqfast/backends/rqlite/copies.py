@@ -19,8 +19,29 @@ if TYPE_CHECKING:
 
 # Seconds between two copies to the same node. The time doubles with each.
 FIRST_PATIENCE, LONGEST_PATIENCE = 1.0, 16.0
+# The second copy also waits this many times as long as recent replies took.
+PATIENCE_IN_REPLIES = 8
+# A request that may be slow gets a second copy after this part of its time, in case it was quick and its reply is lost.
+LAST_CHANCE = 0.95
 NO_ANSWER = "no answer"
 TOO_SLOW = "the node is up, but it did not finish this read in time; read less at once, or raise timeout="
+
+
+class Patience:
+    """How long a request waits before it is repeated. Copies only add to the work of a node that answers slowly."""
+
+    def __init__(self) -> None:
+        self._seconds = 0.0
+
+    def answered(self, request: Repeatable, seconds: float) -> None:
+        """Note how long the reply to a first copy took. A lost reply says nothing about the node."""
+        if not request.may_be_slow:
+            self._seconds = max(PATIENCE_IN_REPLIES * seconds, self._seconds / 2)
+
+    def again_after(self, left: float, may_be_slow: bool) -> float:
+        """Return the seconds until the second copy of a request that has `left` seconds."""
+        wait = LAST_CHANCE * left if may_be_slow else min(self._seconds, left / 2, LONGEST_PATIENCE)
+        return max(wait, FIRST_PATIENCE)
 
 
 class Repeatable(NamedTuple):
@@ -52,6 +73,7 @@ class Copies:
         self._since = since
         self._patience = request.again_after
         self._again_at = since + request.again_after
+        self._late_at = since + FIRST_PATIENCE if request.may_be_slow else self._again_at
         self._was_repeated = False
         self._is_node_up = False
         self._entry: asyncio.Task[None] | None = None
@@ -75,12 +97,12 @@ class Copies:
             asked_at = now()
             if asked_at >= self._request.deadline():
                 return self._no_reply()
-            self._end_stall(asked_at)
             until = min(self._again_at, self._request.deadline())
             leader = await unless_answered(self._other_leader(), self._open, max(0.0, until - asked_at))
             quiet = lookup_pause(asked_at, self._since, now())
             if not any(copy.done() for copy in self._open) and now() < self._request.deadline():
                 self._send_more(leader, now())
+                self._end_stall(now())
 
     def _no_reply(self) -> SendResult:
         if self._is_node_up:
@@ -95,7 +117,7 @@ class Copies:
         Such a read waits until the database has applied the last entry. The entry of a node that joins or leaves never
         reaches the database, so an idle cluster would answer none of these reads until its next write.
         """
-        if self._entry is None and now >= self._since + FIRST_PATIENCE and "=linearizable" in self._request.path:
+        if self._entry is None and now >= self._late_at and "=linearizable" in self._request.path:
             self._entry = asyncio.create_task(self._client.add_log_entry(self._node))
 
     async def _other_leader(self) -> str | None:

@@ -17,7 +17,7 @@ from ...errors import ConfigError, MalformedReply, RqfastError, SchemaError, Sta
 from ..base import Rows
 from .cluster import Cluster
 from .connector import Connector
-from .copies import FIRST_PATIENCE, TOO_SLOW, Copies, Repeatable
+from .copies import FIRST_PATIENCE, TOO_SLOW, Copies, Patience, Repeatable
 from .identity import NAME, Identity
 from .leader import LeaderFinder
 from .post import Endpoint, Post, check_encoding, http_reply
@@ -41,8 +41,6 @@ REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=2.0)
 QUESTION_TIMEOUT = aiohttp.ClientTimeout(total=0.75, connect=0.5)
 # Seconds without a reply before the client looks for another leader.
 SILENCE_TIMEOUT = 0.5
-# A request that may be slow gets a second copy after this part of its time, in case it was quick and its reply is lost.
-LAST_CHANCE = 0.95
 MAX_ENDPOINTS = 256
 
 
@@ -79,6 +77,7 @@ class RqliteClient:
         self._connector: Connector | None = None
         self._endpoints: dict[tuple[str, str], Endpoint] = {}
         self._timeouts = SharedTimeouts()
+        self._patience = Patience()
         # How long the last write of `send_until_answered` took, in seconds. It is the first measure of the round trip.
         self.write_seconds: float = 0.0
         self.identity = Identity(self)
@@ -269,8 +268,8 @@ class RqliteClient:
         while True:
             node = await self.leaders.current()
             if node is not None:
-                again_after = LAST_CHANCE * (deadline() - loop.time()) if may_be_slow else FIRST_PATIENCE
-                request = Repeatable(path, body, names, deadline, max(again_after, FIRST_PATIENCE), may_be_slow)
+                again_after = self._patience.again_after(deadline() - loop.time(), may_be_slow)
+                request = Repeatable(path, body, names, deadline, again_after, may_be_slow)
                 result = await self._send_and_wait(node, request)
                 if result.kind is ReplyKind.APPLIED:
                     try:
@@ -301,10 +300,14 @@ class RqliteClient:
         if request.path == EXECUTE:
             self.write_seconds = loop.time() - since
         if isinstance(first, SendResult):
+            self._patience.answered(request, loop.time() - since)
             return first
         copies = Copies(self, request, {first: node}, since)
         try:
-            return await copies.first_reply()
+            result = await copies.first_reply()
+            if first.done() and result.kind is ReplyKind.APPLIED:
+                self._patience.answered(request, loop.time() - since)
+            return result
         finally:
             await copies.close()
 

@@ -16,7 +16,7 @@ from ...call_future import cancel_tasks
 from ...errors import RqfastError, Unavailable
 from .cluster import Named
 from .identity import FOREIGN
-from .replies import ReplyKind, describe_error, tls_error, tls_required_error
+from .replies import HttpReply, ReplyKind, describe_error, tls_error, tls_required_error
 
 if TYPE_CHECKING:
     from .http import RqliteClient
@@ -160,13 +160,15 @@ class LeaderFinder:
 
     async def _ask_node(self, node: str, suspect: str | None, form: tuple[str, float]) -> str | None:
         self._config_errors.pop(node, None)
-        others_within, within = form
         try:
-            async with asyncio.timeout(within):
+            reply = await self._list_nodes(node, form)
+            if suspect is not None and self._cluster.is_led_by(suspect, reply.body) and await self._is_up(suspect):
+                self._record_error(node, f"knows no other leader than {suspect}, which is up but slow", None)
+                return None
+            async with asyncio.timeout(form[1]):
                 if await self._client.identity.is_foreign(node):
                     self._record_error(node, FOREIGN, None)
                     return None
-                reply = await self._client.get(node, f"/nodes?ver=2&timeout={others_within}")
                 if reply.status in (401, 403):
                     return await self._ask_by_query(node, suspect)
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
@@ -183,6 +185,23 @@ class LeaderFinder:
             text = f"knows no other leader than {named.address}, which does not answer"
         self._record_error(node, text, tls_required_error(reply.body, node))
         return None
+
+    async def _is_up(self, node: str) -> bool:
+        """Return True if this client reaches the node.
+
+        This must run no SQL. A busy node opens a connection to SQLite for each further read, which parses the tables
+        of all queues. It goes on after the client has given up, so such checks would keep the node busy.
+        """
+        try:
+            reply = await self._list_nodes(node, QUICK_LOOKUP)
+        except (aiohttp.ClientError, TimeoutError, OSError):
+            return False
+        return reply.status == 200
+
+    async def _list_nodes(self, node: str, form: tuple[str, float]) -> HttpReply:
+        others_within, within = form
+        async with asyncio.timeout(within):
+            return await self._client.get(node, f"/nodes?ver=2&timeout={others_within}")
 
     async def _follow(self, named: Named, node: str, suspect: str | None) -> str | None:
         """Return the result of `_way_to`, and schedule the next lookup."""
