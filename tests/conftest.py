@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.cluster import NO_SERVER, Cluster, find_rqlited
+from tests.contract.conftest import ClusterDatabase
 from tests.devserver import DevServer
 from tests.hub import HubProcess
 from tests.selection import MARKS, RUN_ALL, applies, check_ids, place_of, select_tests
@@ -59,6 +60,22 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 @pytest.fixture(scope="session")
+def shared_clusters() -> list[Cluster]:
+    """The shared clusters that have started."""
+    return []
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _drop_left_queues(shared_clusters: list[Cluster]) -> Iterator[None]:
+    """Drop the named queues that a module leaves. Each one would slow down all later tests on that cluster."""
+    yield
+    for cluster in shared_clusters:
+        if cluster.query("SELECT 1 FROM sqlite_master WHERE name='rqfast_schema'"):
+            for [queue] in cluster.query("SELECT queue FROM rqfast_schema WHERE queue<>''"):
+                ClusterDatabase(cluster).drop(queue)
+
+
+@pytest.fixture(scope="session")
 def dev_server() -> Iterator[DevServer]:
     """One dev server for all tests."""
     with DevServer() as server:
@@ -66,9 +83,10 @@ def dev_server() -> Iterator[DevServer]:
 
 
 @pytest.fixture(scope="session")
-def one_node() -> Iterator[Cluster]:
+def one_node(shared_clusters: list[Cluster]) -> Iterator[Cluster]:
     """One rqlited. Tests that kill or pause nodes start a cluster of their own."""
     with Cluster(1) as cluster:
+        shared_clusters.append(cluster)
         yield cluster
 
 
@@ -80,8 +98,9 @@ def hub_of_node(one_node: Cluster) -> Iterator[HubProcess]:
 
 
 @pytest.fixture(scope="session")
-def three_nodes() -> Iterator[Cluster]:
+def three_nodes(shared_clusters: list[Cluster]) -> Iterator[Cluster]:
     """Three rqliteds in one cluster. Tests that kill or pause nodes start a cluster of their own."""
     # By default, a leader that a busy machine holds up for half a second steps down.
     with Cluster(3, args=["-raft-leader-lease-timeout", "1s"]) as cluster:
+        shared_clusters.append(cluster)
         yield cluster
