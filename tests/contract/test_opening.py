@@ -28,6 +28,7 @@ def used(view: View) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_sixty_queues_in_one_file(tmp_path):
     names = [f"q{number}" for number in range(60)]
     for name in names:

@@ -27,6 +27,7 @@ def soak(nodes: int, minutes: float, every: float, **more: object) -> tuple[int,
 
 
 @pytest.mark.cluster
+@pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_three_nodes() -> None:
     status, said = soak(3, size(0.6, 2.0), size(3.0, 6.0), needs=size({}, NEEDS), hub=True)
