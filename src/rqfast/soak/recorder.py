@@ -158,7 +158,7 @@ class RecordedTransport:
         api = transport.worker_api
         replacements: list[tuple[Any, Callable[..., Any], tuple[str, ...]]] = [
             (transport, self._settle, ("ack", "defer", "extend_many")),
-            (api, self._settle, ("nack", "dead_letter", "unclaim_unused")),
+            (api, self._settle, ("nack", "dead_letter", "unclaim_unused", "unclaim_suspect")),
             (api, self._ack_all, ("ack_all", "ack_together")),
             (api, self._claim, ("claim",)),
             (api, self._clone, ("clone",)),
@@ -218,7 +218,7 @@ class RecordedTransport:
     ) -> asyncio.Future[Any]:
         # The worker may settle a message before asyncio runs the callback of its claim. Record the claim first.
         self._end_claims()
-        if name == "unclaim_unused" or (name == "nack" and not kw.get("count", args[-1])):
+        if name.startswith("unclaim") or (name == "nack" and not kw.get("count", args[-1])):
             name = "unclaim"  # The attempt does not count.
         settled, has_effects = _settled(_as_list(leases)), bool(kw.get("with_statements"))
         call = self._journal.begin(name, settled=settled, seconds=_seconds(args), has_effects=has_effects)
