@@ -41,7 +41,7 @@ def test_lookups_run_no_sql_while_the_leader_is_up(three_nodes_q):
             slow.remove()
             slow.release()
         publish.result()
-    # A lookup that reads costs six reads. It does so only if a busy machine makes the leader look dead.
+    # On a busy machine, the leader can look dead for a moment. Such a lookup sends six reads.
     assert count < 16
     assert [message.event for message in view.peek("g")] == ["slow one"]
 

@@ -51,7 +51,7 @@ class Cluster:
         return leader
 
     def is_led_by(self, node: str, body: bytes) -> bool:
-        """Return True if a reply of /nodes has this address for its leader."""
+        """Return True if a reply of /nodes names this node as the leader."""
         return any(leads and self.address(advertised) == node for _, advertised, leads, _ in _parse_nodes(body))
 
     @property

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 # Seconds between two copies to the same node. The time doubles with each.
 FIRST_PATIENCE, LONGEST_PATIENCE = 1.0, 16.0
-# The second copy also waits this many times as long as recent replies took.
+# After slow replies, the wait for the second copy is their duration times this factor.
 PATIENCE_IN_REPLIES = 8
 # A request that may be slow gets a second copy after this part of its time, in case it was quick and its reply is lost.
 LAST_CHANCE = 0.95

@@ -189,8 +189,8 @@ class LeaderFinder:
     async def _is_up(self, node: str) -> bool:
         """Return True if this client reaches the node.
 
-        This must run no SQL. A busy node opens a connection to SQLite for each further read, which parses the tables
-        of all queues. It goes on after the client has given up, so such checks would keep the node busy.
+        Do not use SQL here. For each extra read, a busy node opens a SQLite connection and parses the whole schema,
+        even if the client has already timed out.
         """
         try:
             reply = await self._list_nodes(node, QUICK_LOOKUP)
