@@ -174,7 +174,7 @@ def test_acks_of_which_one_waits_in_line_and_the_other_is_out(
 ) -> None:
     """One settlement was not applied, but the other may be."""
     q = coloured
-    other, view = q.open(), q.open(timeout=2, max_batch=1)
+    other, view = q.open(), q.open(timeout=0.6, max_batch=1)
     other.publish_many([("in line", 1), ("out", 2)])
     leases = other.claim_many("w", 60, 2)
     leases.sort(key=lambda lease: lease.group_id, reverse=not in_line_first)
@@ -188,7 +188,7 @@ def test_acks_of_which_one_waits_in_line_and_the_other_is_out(
     if not answered:
         q.proxy.stall(contains("out"), count=None)
     settled = pool.submit(answer, SETTLE[settle], view, leases)
-    wait_for([settled], 0.5)
+    wait_for([settled], 0.2)
     gate.release()
     error = settled.result(SECONDS)
     q.proxied.clear()
