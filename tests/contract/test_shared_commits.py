@@ -11,7 +11,7 @@ from rqfast import InvalidMessage, LeaseLost, Message, StatementError
 from tests.cluster import Cluster
 from tests.contract.conftest import COLOURS, ClusterDatabase
 from tests.contract.test_batches import Step, at_once
-from tests.contract.views import Queue, queue_name
+from tests.contract.views import CALL_SECONDS, Queue, queue_name
 
 CALLS = 30
 
@@ -37,7 +37,7 @@ def publishing(own: str, n: int, other: int | None = None, **options: Any) -> St
 
 def publishing_slowly(own: str, n: int) -> Step:
     """A publish that inserts the row `n`. Whichever of them is first keeps the database busy until the others wait."""
-    rows = 2_000_000 // CALLS  # All calls together must stay far below `busy_timeout`.
+    rows = 2_000_000 // CALLS
     numbers = f"WITH RECURSIVE c(i) AS (SELECT {n} UNION ALL SELECT i+1 FROM c WHERE i<{rows}) SELECT min(i) FROM c"
     return lambda t: t.publish(f"g{n}", n, with_statements=[[f"INSERT INTO {own}(n) {numbers}"]])
 
@@ -52,9 +52,12 @@ def written(q: Queue, own: str) -> list[int]:
 
 @pytest.mark.slow
 def test_calls_with_statements_share_commits(q: Queue, own: str) -> None:
+    # These statements take as long as the machine needs, so no timeout may decide the result.
+    q.options["busy_timeout" if q.engine == "embedded" else "timeout"] = CALL_SECONDS
     q.open()
     before = q.entries()
     seqs = at_once(q, [publishing_slowly(own, n) for n in range(CALLS)])
+    assert [seq for seq in seqs if isinstance(seq, Exception)] == []
     assert q.entries() - before <= CALLS // 2
     assert sorted(seqs) == list(range(1, CALLS + 1))
     assert written(q, own) == published(q) == list(range(CALLS))
