@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import gc
+import os
 import signal
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -26,6 +28,10 @@ gc.disable()
 def pytest_configure(config: pytest.Config) -> None:
     for mark in MARKS:
         config.addinivalue_line("markers", mark)
+    if sys.platform == "linux" and hasattr(config, "workerinput"):
+        # Linux can divide the CPU among sessions (autogroups, see `man 7 sched`), and each rqlited has its own. In one
+        # session, all tests that run at once and their child processes would together get as much as one node.
+        os.setsid()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
