@@ -3,12 +3,14 @@
 import asyncio
 import concurrent.futures
 import contextlib
+import os
 import time
 
 import pytest
 
 import rqfast
 from rqfast import Message, OutcomeUnknown, PublishIncomplete, RqfastError, StatementError, Unavailable
+from rqfast.backends.hub.client import read_status
 from tests.cluster import wait_until
 from tests.contract.views import run_async
 from tests.producers.site import TIMEOUT
@@ -47,6 +49,19 @@ def test_acks_that_nobody_waits_for_outlast_an_outage(site, connect):
         outlast()
     queue.flush()
     assert site.count() == 0
+
+
+@pytest.mark.slow
+@pytest.mark.not_on("embedded", "dev server", "one node", reason="only a hub keeps waiting for a locked file")
+def test_a_call_that_a_hub_still_has_can_be_repeated(site, connect):
+    queue = connect(timeout=3)
+    hub = os.environ["RQFAST_HUB"].removeprefix("unix:")
+    wait_until("a call through the hub", lambda: queue.publish("other", 0) and read_status(hub, 30)["requests"])
+    with site.outage(), pytest.raises(OutcomeUnknown, match="may have taken effect"):
+        queue.publish("g", 1, dedup_id="d")
+    site.observer.publish("g", 1, dedup_id="d")
+    queue.publish("g", 2)
+    assert site.events("g") == [1, 2]
 
 
 def check_results(site, futures):
