@@ -31,6 +31,9 @@ SEEDS = range(100)
 FIRST_SEEDS = {
     "lost settlements stay in the first lane": 131,
     "a hub forgets that a copy is in flight": 7,
+    "a hub trusts the refusal of one of two copies": 13,
+    "a number is skipped after a timeout": 30,
+    "all claims share one token": 6,
 }
 
 
