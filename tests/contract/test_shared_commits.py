@@ -11,7 +11,7 @@ from rqfast import InvalidMessage, LeaseLost, Message, StatementError
 from tests.cluster import Cluster
 from tests.contract.conftest import COLOURS, ClusterDatabase
 from tests.contract.test_batches import Step, at_once
-from tests.contract.views import CALL_SECONDS, Queue, queue_name
+from tests.contract.views import Queue, queue_name
 
 CALLS = 30
 
@@ -52,8 +52,7 @@ def written(q: Queue, own: str) -> list[int]:
 
 @pytest.mark.slow
 def test_calls_with_statements_share_commits(q: Queue, own: str) -> None:
-    # These statements take as long as the machine needs, so no timeout may decide the result.
-    q.options["busy_timeout" if q.engine == "embedded" else "timeout"] = CALL_SECONDS
+    q.wait_patiently()
     q.open()
     before = q.entries()
     seqs = at_once(q, [publishing_slowly(own, n) for n in range(CALLS)])

@@ -79,6 +79,10 @@ class QueueUnderTest:
         self._views.append(view)
         return view
 
+    def wait_patiently(self) -> None:
+        """Give later views a long timeout. Use it if calls need seconds of CPU, and the test is not about timeouts."""
+        self.options["busy_timeout" if self.engine == "embedded" else "timeout"] = CALL_SECONDS
+
     @property
     def address(self) -> Address:
         """For child processes: `open_address(address)` opens the same queue there."""

@@ -25,7 +25,7 @@ def test_the_pipeline_survives_kills(tmp_path):
     def kill(has_begun, *arguments):
         with subprocess.Popen([*PROGRAM, *arguments], stderr=subprocess.DEVNULL) as process:
             try:
-                wait_until("its first commit", has_begun)
+                wait_until("its first commit", has_begun, timeout=60)
             finally:
                 process.kill()
 

@@ -71,7 +71,11 @@ def show(browser: Browser, url: str) -> Iterator[Show]:
             process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE))
             stack.callback(process.terminate)
             address = f"http://127.0.0.1:{port}"
-            wait_until(lambda: "the page" if process.poll() is None else str(process.stderr), lambda: _answers(address))
+            wait_until(
+                lambda: "the page" if process.poll() is None else str(process.stderr),
+                lambda: _answers(address),
+                timeout=60,
+            )
             context = browser.new_context(base_url=address)
             stack.callback(context.close)
             page = context.new_page()
