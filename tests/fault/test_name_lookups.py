@@ -95,13 +95,18 @@ def test_a_lookup_needs_no_thread_of_the_loop(url: str) -> None:
     asyncio.run(main())
 
 
-def test_a_slow_first_lookup_is_awaited(url: str, dns: NameServer, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("options", [{}, {"connect_retries": 2}], ids=["default", "short opening"])
+def test_a_slow_first_lookup_is_awaited(
+    url: str, dns: NameServer, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
+) -> None:
+    rqfast.connect(url.replace(dns.host, "127.0.0.1"), queue=(name := queue_name()), discover=False).close()
+
     def slowly(host: Any, *others: Any, **options: Any) -> Any:
         threading.Event().wait(2.5 if host == dns.host else 0)
         return dns(host, *others, **options)
 
     monkeypatch.setattr(socket, "getaddrinfo", slowly)
-    with rqfast.connect(url, queue=queue_name()) as queue:
+    with rqfast.connect(url, queue=name, **options) as queue:
         assert queue.publish("g", 1) == 1
 
 
@@ -132,7 +137,7 @@ import os, socket, sys, threading, rqfast
 
 system, socket.getaddrinfo = socket.getaddrinfo, lambda *_, **__: threading.Event().wait()
 try:
-    rqfast.connect(sys.argv[1], connect_retries=0)
+    rqfast.connect(sys.argv[1], timeout=0.1, connect_retries=0)
 except rqfast.Unavailable:
     if os.fork() == 0:
         socket.getaddrinfo = lambda host, *others, **options: system("127.0.0.1", *others, **options)

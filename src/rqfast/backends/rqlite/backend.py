@@ -19,6 +19,7 @@ from ..hub.address import chosen_hub
 from ..hub.client import HubClient
 from ..upkeep import Upkeep
 from .cluster import Cluster
+from .connector import wait_for_address
 from .http import EXECUTE, READ_SNAPSHOT, READ_WEAK, RqliteClient, deadline_in
 from .lane import Lane
 from .lane_reads import read_lane_numbers
@@ -131,6 +132,8 @@ class RqliteBackend(Backend):
     async def open(self) -> None:
         if not self._client.is_open:
             self._client.open()
+        # A command waits only a few seconds for a leader. A slow name server must not use them up.
+        await wait_for_address(self._client.cluster.seeds, self.timeout)
         await self._setup(self._open_timeout).run([lane.name for lane in self.lanes], is_open=self._was_opened)
         self._was_opened = True
         for lane in self.lanes:
