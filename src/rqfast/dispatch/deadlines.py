@@ -82,6 +82,6 @@ class Deadlines:
         if not may_be_applied:
             return self._backend.unavailable(text)
         return OutcomeUnknown(
-            f"{text}; this call may have taken effect. Publish again with the same dedup_id. A claimed message returns "
-            "to the queue when its lease ends"
+            f"{text}; this call may have taken effect. A publish is safe to repeat if it has dedup_id= or resume=. "
+            "A claimed message returns to the queue when its lease ends"
         )
