@@ -15,8 +15,8 @@ cdef class BatchFiller:
     """Fills one batch, up to `max_rows` rows or `max_size` bytes.
 
     The operations of a group take effect in the order in which they were made. One that the batch would reorder is passed
-    over, with all later ones of its group. A claim waits for the earlier operations of its groups if it names them, is held,
-    or precedes an admin operation.
+    over, with all later ones of its group or its dedup id. A claim waits for the earlier operations of its groups if it names
+    them, is held, or precedes an admin operation.
 
     A transaction is *risky* if it can roll its request back.
 
@@ -38,13 +38,14 @@ cdef class BatchFiller:
     cdef Py_ssize_t max_new_rows
     # What was passed over: the streams of imports, and keys. A key says whether any of its messages had `if_waiting`.
     cdef dict passed
+    cdef set passed_ids
 
     cdef Batch fill(self):
         global _fillings
         cdef WaitingCalls waiting = self.waiting
         cdef Batch batch = Batch()
         _fillings += 1
-        self.batch, self.number, self.passed = batch, _fillings, {}
+        self.batch, self.number, self.passed, self.passed_ids = batch, _fillings, {}, set()
         batch.reserved_runs = MAX_RUNS // 2 if waiting.claims.size() else 0
         self.max_new_rows = self.max_rows - self._room_for_claims()
         if self.aside is not None:
@@ -137,6 +138,8 @@ cdef class BatchFiller:
                 self._pass_over(part)
             return 0
         self._state(call).closed = True
+        if call.kind == IS_PUBLISH and (<Publish>call).dedup_id is not None:
+            self.passed_ids.add((<Publish>call).dedup_id)
         if call.kind == IS_PUBLISH and (<Publish>call).key is not None:
             key = (<Publish>call).key
             self.passed[key] = self.passed.get(key) or (<Publish>call).if_waiting
@@ -160,10 +163,13 @@ cdef class BatchFiller:
     cdef bint _takes_publish(self, Publish call) except -1:
         if self._state(call).closed:
             return False
-        # The first message with a dedup id wins.
-        if call.dedup_id is not None and (
-                call.dedup_id in self.batch.dedup_ids or (self.aside is not None and call.dedup_id in self.aside.dedup_ids)):
-            return False
+        if call.dedup_id is not None:
+            # The first message with an id wins, whatever its group.
+            if call.dedup_id in self.passed_ids:
+                return False
+            # A duplicate can share a request with the first, unless a transaction depends on which one is stored.
+            if call.dedup_id in self.batch.dedup_ids and (call.in_transaction or self.batch.transactions):
+                return False
         # `if_waiting` looks at all groups, so the order within each group is not enough.
         if call.key is not None and call.key in self.passed and (call.if_waiting or self.passed[call.key]):
             return False

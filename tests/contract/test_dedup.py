@@ -76,6 +76,23 @@ def test_of_the_same_ids_in_many_groups_the_first_wins(q: Queue) -> None:
     assert sorted(lease.group_id for lease in leases) == sorted(f"a{n}" for n in range(100))
 
 
+@pytest.mark.parametrize("priorities", [1, 3])
+@pytest.mark.parametrize("way", ["many", "import", "soon"])
+def test_the_first_wins_although_its_group_waits_for_a_later_request(q: Queue, way: str, priorities: int) -> None:
+    firsts = [n - 50 if n % 100 >= 90 else n for n in range(1000)]
+    rows = [Message(f"g{n % 37}", n, n % priorities, dedup_id=str(first)) for n, first in enumerate(firsts)]
+    view = q.open()
+    if way == "soon":
+        for row in rows:
+            view.publish_soon(row.group_id, row.event, row.priority, dedup_id=row.dedup_id)
+        view.flush()
+    else:
+        seqs = view.publish_many(rows, resume="rows" if way == "import" else None)
+        assert list(seqs) == [seqs[first] for first in firsts]
+    stored = [message.event for group in range(37) for message in view.peek(f"g{group}", limit=100)]
+    assert sorted(stored) == sorted(set(firsts))
+
+
 def test_an_id_is_free_again_after_its_window(q: Queue, clock: Clock) -> None:
     view = q.open(clock=clock, dedup_window=100)
     first = view.publish("g", 1, dedup_id="a")

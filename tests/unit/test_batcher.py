@@ -35,8 +35,8 @@ class Slot:
         self.outcome = error
 
 
-def publish(group: str, event: Any = 1, *, dedup_id: str | None = None, deadline: float = 1e9) -> Publish:
-    call = make_publish(group, event, dedup_id=dedup_id)
+def publish(group: str, event: Any = 1, *, deadline: float = 1e9, **options: Any) -> Publish:
+    call = make_publish(group, event, **options)
     call.future, call.deadline = Slot(), deadline
     return call
 
@@ -49,9 +49,9 @@ def settle(group: str, seq: int, op: int = ACK, deadline: float = 1e9) -> Settle
 
 def test_a_large_call_that_waits_is_not_overtaken_by_a_small_one_of_its_group() -> None:
     batcher = Batcher(100, 1000)
-    ids = [publish("a", dedup_id="1"), publish("b", dedup_id="2")]
-    # `ahead` and `large` wait for their dedup ids. Then `large` does not fit, and `small` must stay behind it.
-    ahead, large, small = publish("c", "x" * 500, dedup_id="1"), publish("g", "x" * 600, dedup_id="2"), publish("g")
+    ids = [publish("c", dedup_id="1"), publish("g", dedup_id="2")]
+    # `ahead` and `large` wait for their priorities. Then `large` does not fit, and `small` must stay behind it.
+    ahead, large, small = publish("c", "x" * 500, priority=1), publish("g", "x" * 600, priority=1), publish("g")
     filler = publish("d", "x" * 970)
     for call in (*ids, ahead, large, filler, small):
         batcher.add(call)

@@ -1,4 +1,4 @@
-"""Operations of a group take effect once and in order, whatever the input, and none waits forever."""
+"""Operations of a group or a dedup id take effect once and in order, whatever the input, and none waits forever."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from rqfast._core import (
 )
 from rqfast.errors import TransactionRefused
 
-GROUPS = "abc"
+GROUPS, DEDUP_IDS = "abc", "12"
 LIMIT = 500
 
 groups = st.sampled_from(GROUPS)
-dedup_ids = st.sampled_from([None, None, None, "1", "2"])
+dedup_ids = st.sampled_from([None, None, None, *DEDUP_IDS])
 additions = st.one_of(
     st.tuples(st.just("publish"), groups, dedup_ids),
     st.tuples(st.just("publish"), groups, dedup_ids),
@@ -36,7 +36,10 @@ additions = st.one_of(
     st.tuples(st.just("claim")),
     st.tuples(st.just("operate")),
     st.tuples(
-        st.just("bundle"), st.lists(groups, max_size=2, unique=True), st.lists(groups, max_size=3), st.booleans()
+        st.just("bundle"),
+        st.lists(groups, max_size=2, unique=True),
+        st.lists(st.tuples(groups, dedup_ids), max_size=3),
+        st.booleans(),
     ),
 )
 steps = st.lists(
@@ -52,7 +55,7 @@ class Run:
         self.batcher = Batcher(max_rows, 1 << 20, overlaps=window > 1)
         self.window = window
         self.flight: list[Batch] = []
-        # By the id() of an operation: when it was made, and for which groups (None: for all).
+        # By the id() of an operation: when it was made, and for which groups and dedup ids (None: for all).
         self.made: dict[int, tuple[int, set[str] | None]] = {}
         self.calls: list[Operation] = []
         self.done: list[Operation] = []
@@ -71,7 +74,7 @@ class Run:
             call.deadline = 1e9
         else:
             acks = [self._settle(group, ACK) for group in how[0]]
-            publishes = [self._publish(group, None) for group in how[1]]
+            publishes = [self._publish(*one) for one in how[1]]
             if not acks and not publishes:
                 return
             call = Transaction(acks, publishes, [("own", ["SELECT 1"])] if how[2] else [])
@@ -80,7 +83,7 @@ class Run:
 
     def _publish(self, group: str, dedup_id: str | None) -> Publish:
         call = make_publish(group, 1, dedup_id=dedup_id)
-        self._note(call, {group})
+        self._note(call, {group, dedup_id or group})
         return call
 
     def _settle(self, group: str, op: int) -> Settlement:
@@ -133,11 +136,11 @@ class Run:
 
     def check(self) -> None:
         assert sorted(map(id, self.done)) == sorted(map(id, self.calls)), "each takes effect once"
-        for group in GROUPS:
+        for name in GROUPS + DEDUP_IDS:
             order = [
-                made for made, names in (self.made[id(call)] for call in self.done) if names is None or group in names
+                made for made, names in (self.made[id(call)] for call in self.done) if names is None or name in names
             ]
-            assert order == sorted(order), group
+            assert order == sorted(order), name
 
 
 @pytest.mark.slow

@@ -35,6 +35,7 @@ from rqfast._core import (
     Publish,
     Settlement,
     StatementTexts,
+    Transaction,
     decode_reply,
     encode_program,
     make_publish,
@@ -639,9 +640,14 @@ def test_cancelled_calls_are_dropped() -> None:
     assert batcher.waiting() == 0 and batcher.drain() == []
 
 
-def test_a_dedup_id_is_in_a_batch_once() -> None:
+@pytest.mark.parametrize("with_statements", [None, 0, 1], ids=["neither", "the first", "the second"])
+def test_duplicates_share_a_batch_only_without_a_transaction(with_statements: int | None) -> None:
     one, two, other = publish("a", dedup="id"), publish("b", dedup="id"), publish("c", dedup="other")
-    assert batches(added(roomy(), one, two, other)) == [[one, other], [two]]
+    calls: list[Any] = [one, two, other]
+    if with_statements is not None:
+        calls[with_statements] = Transaction([], [calls[with_statements]], [("own", ["SELECT 1"])])
+    expected = [[one, two, other]] if with_statements is None else [[one, other], [two]]
+    assert batches(added(roomy(), *calls)) == expected
 
 
 def test_a_suppressed_publish_sets_no_priority_for_another() -> None:
@@ -673,8 +679,8 @@ def test_a_claim_has_waited_as_long_as_its_ack() -> None:
 
 
 def test_a_publish_that_does_not_fit_is_not_overtaken() -> None:
-    a1, a2, a3 = publish("a", dedup="d"), publish("a", dedup="e"), publish("a")
-    x1, g1, g2 = publish("x", 600, dedup="d"), publish("g", 600, dedup="e"), publish("g")
+    a1, a2, a3 = publish("x", dedup="d"), publish("g", dedup="e"), publish("a")
+    x1, g1, g2 = publish("x", 600, priority=1), publish("g", 600, priority=1), publish("g")
     found = batches(added(Batcher(3, 1000), a1, a2, x1, g1, a3, g2))
     order = [call for batch in found for call in batch]
     assert order.index(g1) < order.index(g2)
@@ -746,8 +752,6 @@ class Bench:
         assert len(news) <= 1 or sum(call.size for call in news) <= self.batcher.max_size
         assert len({(call.visibility, call.min_priority) for call in claims}) <= MAX_CLAIM_SETS
         assert len({call.lease.seq for call in settles}) == len(settles)
-        ids = [call.dedup_id for call in news if call.dedup_id is not None]
-        assert len(set(ids)) == len(ids)
 
     def finish(self) -> None:
         if not self.flying:
@@ -769,6 +773,10 @@ class Bench:
         came = set(map(id, self.came))
         assert len(came) == len(self.came), "a call was sent twice"
         assert all(id(call) in came or call.is_abandoned for call in self.made), "a call was lost"
+        with_ids = [call for call in self.came if isinstance(call, Publish) and call.dedup_id is not None]
+        for dedup_id in {call.dedup_id for call in with_ids}:
+            places = [self.made.index(call) for call in with_ids if call.dedup_id == dedup_id]
+            assert places == sorted(places), "a duplicate was sent before the first message with its id"
         for group, done in self.done.items():
             sent = set(map(id, done))
             wanted = [call for call in self.groups[group] if id(call) in sent]
