@@ -210,7 +210,7 @@ class BlockingSqliteDispatcher:
 
         try:
             while not slot.done():
-                if self._retry_at:
+                if self._retry_at > -math.inf:
                     time.sleep(max(0.0, self._retry_at - time.monotonic()))
                 self._write_lock.run(run_unless_done)
             self._after_own_batch()
