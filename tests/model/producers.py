@@ -200,6 +200,18 @@ class Producers:
         await asyncio.sleep(0.5)
         self.scenario.round_trip = 0.08
 
+    async def calls_after_outage(self):
+        """Begin to wait at the moment when the outage of the first write ends."""
+        row = self.row("a")
+        future = await self.queue.publish_soon(*row)
+        await asyncio.sleep(self.scenario.faults[1][1] + self.scenario.round_trip)
+        self.start("background", [row], lambda _: future)
+        for call in await asyncio.gather(
+            self.start("flush", [], lambda _: self.queue.flush()), self.publish(self.row("b"))
+        ):
+            if call.error is not None:
+                self.result.broken.append(f"failed after the outage: {call}")
+
     async def ack_behind_import(self):
         await self.queue.purge("warm-up")
         await self.publish(self.row("a"))

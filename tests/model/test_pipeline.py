@@ -86,6 +86,14 @@ def test_an_import_stops_behind_a_message_that_fails_after_it_has_begun(play):
     assert not play(Scenario(program="import_behind_poison")).broken
 
 
+@pytest.mark.parametrize("discover", [False, True])
+@pytest.mark.parametrize("timeout", [0.1, 0.3, 0.5])
+def test_a_short_timeout_is_enough_after_an_outage(play, timeout, discover):
+    scenario = partial(Scenario, program="calls_after_outage", timeout=timeout, discover=discover, round_trip=0.002)
+    for tenths in range(5, 20):
+        passes(play, scenario(faults={1: ("outage dead", tenths / 10)}))
+
+
 def test_a_seed_repeats_exactly(play):
     for seed in range(4):
         assert play(random_scenario(seed)) == play(random_scenario(seed))

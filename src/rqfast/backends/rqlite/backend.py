@@ -72,7 +72,7 @@ class RqliteBackend(Backend):
         self.now: Callable[[], float] = self._clock.now
         self._upkeep = Upkeep(self.statements, self._clock)
         self._client = RqliteClient(
-            Cluster(nodes, discover), auth=auth, ssl=ssl, lane_table=self.statements.names["lane"]
+            Cluster(nodes, discover), auth=auth, ssl=ssl, lane_table=self.statements.names["lane"], timeout=timeout
         )
         self._texts = StatementTexts(self.statements.queue, True, self.statements.operate, self.statements.operations)
         self.hub: HubClient = HubClient(chosen_hub(options), options.queue, self.statements)

@@ -22,7 +22,7 @@ from .identity import NAME, Identity
 from .leader import LeaderFinder
 from .post import Endpoint, Post, check_encoding, http_reply
 from .replies import HttpReply, ReplyKind, SendResult, classify_exception, classify_reply, too_large
-from .retry import BYTES_A_SECOND, FIRST_PAUSE, LONGEST_PAUSE
+from .retry import BYTES_A_SECOND, FIRST_PAUSE, LONGEST_PAUSE, PAUSE_SHARE
 from .timeouts import SharedTimeouts
 
 R = TypeVar("R")
@@ -67,12 +67,19 @@ class RqliteClient:
     """Talks to the nodes of one cluster. Belongs to one event loop."""
 
     def __init__(
-        self, cluster: Cluster, *, auth: tuple[str, str] | None, ssl: ssl_module.SSLContext | None, lane_table: str
+        self,
+        cluster: Cluster,
+        *,
+        auth: tuple[str, str] | None,
+        ssl: ssl_module.SSLContext | None,
+        lane_table: str,
+        timeout: float = math.inf,
     ) -> None:
         self.cluster = cluster
         self._auth = auth
         self._ssl = ssl
         self._lane_table = lane_table
+        self._longest_pause = max(FIRST_PAUSE, PAUSE_SHARE * timeout)
         self._session: aiohttp.ClientSession | None = None
         self._connector: Connector | None = None
         self._endpoints: dict[tuple[str, str], Endpoint] = {}
@@ -288,8 +295,12 @@ class RqliteClient:
             if loop.time() >= deadline():
                 raise self.leaders.unavailable(text)
             if not (node is not None and result.leader and self.cluster.leader):
-                await asyncio.sleep(pause)
+                await self.back_off(pause)
                 pause = min(pause * 2, LONGEST_PAUSE)
+
+    async def back_off(self, pause: float) -> None:
+        """Sleep before the next attempt, so briefly that each call of this client sees several."""
+        await asyncio.sleep(min(pause, self._longest_pause))
 
     async def _send_and_wait(self, node: str, request: Repeatable) -> SendResult:
         """Send to one node. If it is silent, send more copies. Each stays open, because the node may only be slow."""

@@ -441,7 +441,7 @@ class Lane:
             await self._back_off()
 
     async def _back_off(self) -> None:
-        await asyncio.sleep(self.progress.next_pause())
+        await self.client.back_off(self.progress.next_pause())
 
     def _encode(self, program: Program) -> tuple[bytes, list[str]]:
         """Return the body of the next copy and the names of its statements."""

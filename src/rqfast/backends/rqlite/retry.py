@@ -17,6 +17,8 @@ FIRST_PATIENCE, LONGEST_PATIENCE = 2.0, 8.0
 BYTES_A_SECOND = 4 << 20
 MAX_COPIES = 4
 FIRST_PAUSE, LONGEST_PAUSE = 0.02, 0.5
+# A pause lasts for at most this share of `timeout`. Otherwise, a call could time out in it after the outage has ended.
+PAUSE_SHARE = 0.2
 
 
 class Action(enum.Enum):
