@@ -209,10 +209,17 @@ def test_slow_handlers_hold_nothing_extra(embedded_place):
     assert max(held) == 10
 
 
+async def refill(queue, published, seen):
+    if len(published) - len(seen) < 2000:
+        more = range(len(published), len(published) + 4000)
+        # In one request, so that the groups have their turns in this order.
+        published += await queue.publish_many([(f"g/{n}", [n]) for n in more], atomic=True)
+
+
 @pytest.mark.parametrize("how", ["await", "thread", "blocked loop"])
 def test_held_messages_go_back_when_handlers_turn_slow(place, how):
     """They have used no attempt, and they are next in line."""
-    worker, claims, seen = place.worker(), Claims(), set()
+    worker, claims, seen, published = place.worker(), Claims(), set(), []
     is_slow, may_end = threading.Event(), threading.Event()
 
     def must_wait(event, ctx):
@@ -235,14 +242,18 @@ def test_held_messages_go_back_when_handlers_turn_slow(place, how):
 
     worker.subscriber(**CAP)({"await": waits, "thread": plain, "blocked loop": blocks}[how])
 
+    async def has_turned_slow(queue):
+        """Keep a backlog until then. On a busy machine, the handlers may seem too slow for a large claim at first."""
+        await refill(queue, published, seen)
+        return is_slow.is_set()
+
     async def scenario():
         async with place.connect() as queue:
-            # In one request, so that the groups have their turns in this order.
-            await queue.publish_many([(f"g/{n}", [n]) for n in range(4000)], atomic=True)
+            await refill(queue, published, seen)
         running = asyncio.create_task(asyncio.to_thread(worker.run))
         try:
-            await until(is_slow.is_set, "the first slow call")
             async with place.connect() as queue:
+                await until(lambda: has_turned_slow(queue), "the first slow call")
                 held = max(seen) + 15
 
                 def is_back():
