@@ -21,7 +21,7 @@ from rqfast.soak.run import run
 from tests.cli.command import call
 from tests.cluster import Cluster
 from tests.devserver import DevServer
-from tests.proxy import Proxy
+from tests.proxy import Proxy, is_write
 from tests.soak.faulty_clients import FAULTY_CLIENTS, VARIABLE, FaultyProducer
 
 SECONDS = 100.0
@@ -99,7 +99,8 @@ def test_a_short_one_passes_on_one_node(tmp_path: Path, one_node: Cluster) -> No
 @pytest.mark.slow
 def test_four_subscribers_cover_runs_batches_and_compressed_events(tmp_path: Path) -> None:
     # Bulk producers and few groups make the groups deep. With this seed, both subscribers of runs serve all of them.
-    load = ("--subscribers", "4", "--workers", "1", "--kill-every", "600", "--minutes", "0.15", "--seed", "9")
+    # One worker is killed at the start. On a busy machine, its successor may come too late to claim a run.
+    load = ("--subscribers", "4", "--workers", "2", "--kill-every", "600", "--minutes", "0.15", "--seed", "9")
     check_passed(soak(tmp_path, "q.db", "--report", "report", *load), tmp_path)
     coverage = json.loads((tmp_path / "report" / "soak.json").read_bytes())["coverage"]
     assert set(coverage["runs"]) == set(RUN_CLAIMS)
@@ -196,6 +197,15 @@ def test_it_waits_for_a_server_that_is_slow_at_first(tmp_path: Path, dev_server:
         slow = proxy.delay(2.0, reply=True)
         check_passed(soak(tmp_path, proxy.url, "--report", "report"), tmp_path)
         slow.wait()
+
+
+@pytest.mark.slow
+@pytest.mark.nightly("each step of the soak waits for slow replies")
+def test_all_processes_open_a_queue_that_is_far_away(tmp_path: Path, dev_server: DevServer) -> None:
+    with Proxy(dev_server.host, dev_server.port) as proxy:
+        proxy.delay(0.6, lambda exchange: not is_write(exchange), reply=True, count=None)
+        needs = ("--need-messages", "1", "--need-taken-over", "0", "--kill-every", "0")
+        check_passed(soak(tmp_path, proxy.url, "--report", "report", *needs), tmp_path)
 
 
 @pytest.mark.slow

@@ -56,8 +56,8 @@ BATCH_WEIGHTS = {"commit": 70, "ack": 10, "each": 14, "raise": 5, "long": 1}
 """How often a handler of batches commits effects, only acknowledges, picks an outcome for each message, and so on."""
 RUN_WEIGHTS = {"ack": 60, "nack": 8, "park": 8, "defer": 8, "dead_letter": 6, "extend": 8, "lapse": 2}
 """How often a worker acknowledges a whole run, or only its first part and does something else with the next message."""
-RUN_SHARE = 0.2
-"""The share of a worker's claims that are a `claim_run`."""
+RUN_SHARE, FIRST_RUN_SHARE = 0.2, 0.8
+"""The share of a worker's claims that are a `claim_run`. It is larger until one of them has got several messages."""
 EFFECT_SHARE = 0.2
 """The share of acks with an effect, for a subscriber with `run=` alone."""
 LARGE_SHARE = 0.1
@@ -125,7 +125,7 @@ def run_client(job: Job) -> None:
 
 def _run_blocking(job: Job, journal: Journal, folder: RunFolder) -> None:
     plan = job.plan
-    options = transport_options(plan.url, plan.timeout, opening=5)
+    options = transport_options(plan.url, plan.timeout)
     options["compress"] = job.compresses
     while not folder.has_signal(job.stop_signal):
         try:
@@ -142,7 +142,7 @@ def _run_blocking(job: Job, journal: Journal, folder: RunFolder) -> None:
         return
 
 
-def transport_options(url: str, timeout: float, opening: float = 1) -> dict[str, Any]:
+def transport_options(url: str, timeout: float, opening: float = 5) -> dict[str, Any]:
     """Return the options of a transport whose calls and whose opening have these timeouts (seconds)."""
     return parse_database_url(url).short_waits(round(opening), timeout=timeout, busy_timeout=timeout)
 
@@ -249,6 +249,7 @@ class Worker(_Client):
         self._done: dict[int, Lease[Any]] = {}
         self._late: list[tuple[float, Lease[Any]]] = []
         self._dead: list[int] = []
+        self._run_share = FIRST_RUN_SHARE
         # The ways to settle messages, with weights.
         self._settlements: dict[Callable[[Leases], object], int] = {
             self._ack_later: 300,
@@ -268,8 +269,10 @@ class Worker(_Client):
         while not self._folder.has_signal("stop"):
             draining = self._folder.has_signal("drain")
             self._settle_late(settle_all=draining)
-            is_run = not draining and self._random.random() < RUN_SHARE
+            is_run = not draining and self._random.random() < self._run_share
             leases = self._claim(draining=draining, is_run=is_run)
+            if is_run and len(leases) > 1:
+                self._run_share = RUN_SHARE
             while leases and self._folder.has_signal("hold"):
                 time.sleep(POLL_SECONDS)
             if draining:
@@ -442,7 +445,7 @@ class Subscriber(_Client):
 
     async def _open(self) -> AsyncTransport[Any] | None:
         plan = self._plan
-        options = transport_options(plan.url, plan.timeout, opening=5)
+        options = transport_options(plan.url, plan.timeout)
         while not self._folder.has_signal("stop"):
             try:
                 return await connect_async(plan.url, queue=plan.queue, create=False, **options)

@@ -209,11 +209,14 @@ class _Load:
             if kills_holder:
                 self._folder.send_signal("hold")
             schedules = None if plan.source else Schedules(transport, journal, OPENING_SECONDS)
+            # Nothing limits the backlog yet, and the load would slow down the processes that still start.
+            self._folder.send_signal("slow")
             with self.processes:
                 slots = self.processes.slots
                 self.processes.wait_for(
                     "all processes to open the queue", lambda: all(slot.monitor.is_ready for slot in slots)
                 )
+                self._folder.clear_signal("slow")
                 if kills_holder:
                     self._kill_holder()
                 if schedules is not None:
