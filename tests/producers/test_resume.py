@@ -51,6 +51,18 @@ def test_an_error_of_progress_stops_it(site, connect):
 
 
 @pytest.mark.slow
+@pytest.mark.not_on("embedded", "hub on file", reason="a locked file can be read")
+def test_it_gives_no_count_of_stored_rows_before_it_has_read_its_position(site, connect):
+    site.observer.publish_many(rows(100), resume="a")
+    queue = connect()
+    with site.outage(), pytest.raises(PublishIncomplete, match="has not read how far earlier calls came") as caught:
+        queue.publish_many(rows(200), resume="a")
+    assert (caught.value.index, caught.value.unknown, len(caught.value.seqs)) == (0, 0, 0)
+    assert len(connect(timeout=30).publish_many(rows(200), resume="a")) == 100
+    check_stored(site, 200)
+
+
+@pytest.mark.slow
 def test_it_continues_after_an_outage_and_a_bad_row(site, connect):
     def failing():
         yield from rows(100)

@@ -223,6 +223,8 @@ class RowFeed:
         self._outgoing.update()
 
     def _status(self) -> str:
+        if self.resume is not None and self.stream.bookmark is None:
+            return "this call published nothing, and has not read how far earlier calls came"
         unknown = self.stream.unknown
         maybe = f", and {unknown} of the others may have been" if unknown else ""
         return f"the first {self.stored} messages were published{maybe}"
