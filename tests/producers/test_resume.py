@@ -55,7 +55,7 @@ def test_an_error_of_progress_stops_it(site, connect):
 def test_it_gives_no_count_of_stored_rows_before_it_has_read_its_position(site, connect):
     site.observer.publish_many(rows(100), resume="a")
     queue = connect()
-    with site.outage(), pytest.raises(PublishIncomplete, match="has not read how far earlier calls came") as caught:
+    with site.outage(), pytest.raises(PublishIncomplete, match="does not know how many rows earlier") as caught:
         queue.publish_many(rows(200), resume="a")
     assert (caught.value.index, caught.value.unknown, len(caught.value.seqs)) == (0, 0, 0)
     assert len(connect(timeout=30).publish_many(rows(200), resume="a")) == 100

@@ -210,6 +210,7 @@ def test_slow_handlers_hold_nothing_extra(embedded_place):
 
 
 async def refill(queue, published, seen):
+    """Keep a backlog. On a busy machine, the first large claim may come late."""
     if len(published) - len(seen) < 2000:
         more = range(len(published), len(published) + 4000)
         # In one request, so that the groups have their turns in this order.
@@ -243,7 +244,6 @@ def test_held_messages_go_back_when_handlers_turn_slow(place, how):
     worker.subscriber(**CAP)({"await": waits, "thread": plain, "blocked loop": blocks}[how])
 
     async def has_turned_slow(queue):
-        """Keep a backlog until then. On a busy machine, the handlers may seem too slow for a large claim at first."""
         await refill(queue, published, seen)
         return is_slow.is_set()
 

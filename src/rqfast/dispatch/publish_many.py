@@ -224,7 +224,7 @@ class RowFeed:
 
     def _status(self) -> str:
         if self.resume is not None and self.stream.bookmark is None:
-            return "this call published nothing, and has not read how far earlier calls came"
+            return "this call published nothing, and does not know how many rows earlier calls stored"
         unknown = self.stream.unknown
         maybe = f", and {unknown} of the others may have been" if unknown else ""
         return f"the first {self.stored} messages were published{maybe}"

@@ -299,7 +299,7 @@ class RqliteClient:
                 pause = min(pause * 2, LONGEST_PAUSE)
 
     async def back_off(self, pause: float) -> None:
-        """Sleep before the next attempt, so briefly that each call of this client sees several."""
+        """Sleep before the next attempt. A short `timeout` shortens the pause."""
         await asyncio.sleep(min(pause, self._longest_pause))
 
     async def _send_and_wait(self, node: str, request: Repeatable) -> SendResult:
