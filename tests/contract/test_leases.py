@@ -310,3 +310,18 @@ def test_a_claim_returns_however_soon_its_lease_ends(q: Queue, visibility: float
         assert {each.event for each in leases} == {1}
     following = view.claim("w", 60, wait=10)
     assert following is not None and following.event == 1
+
+
+def test_a_lease_that_arrives_half_used_is_extended_first(q: Queue) -> None:
+    clock, is_slow = Clock(), [True]
+
+    def now() -> float:
+        """Let 20 seconds pass between the commit of the claim and its result."""
+        if is_slow and q.sql(f"SELECT 1 FROM {q.table('messages')} WHERE attempts"):
+            is_slow.clear()
+            clock.advance(20)
+        return clock()
+
+    q.open(clock=clock).publish("g", 1)
+    lease = q.open(clock=now).claim(visibility=30)
+    assert not is_slow and lease.attempts == 1 and lease.remaining() == pytest.approx(30)

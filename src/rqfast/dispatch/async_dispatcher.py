@@ -19,7 +19,6 @@ from copy import copy
 from typing import Any, TypeVar
 
 from .._core import (
-    EXTEND,
     Batch,
     Batcher,
     Claim,
@@ -46,10 +45,10 @@ from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable
 from ..options import TransportOptions, default_worker_id
 from . import notify
 from .claim_ahead import ClaimAhead
+from .claim_steps import ClaimSteps, extended, extensions
 from .combined_results import OnLost, accurate_error, first_failure
 from .deadlines import Deadlines
 from .outgoing import RETRY_DELAY, Outgoing, log_unreported
-from .poll_policy import PollPolicy
 from .publish_many import LINGER
 from .publish_soon_async import TaskOutgoing
 from .timers import Timers
@@ -87,7 +86,9 @@ class Dispatcher:
         self._serves_threads = outgoing is not None
         self.timeout: float = backend.timeout
         self._backend = backend
-        self._policy = PollPolicy(options.max_poll)
+        self._steps = ClaimSteps(
+            backend.statements, backend.clock, backend.prepare_statement, options.max_poll, backend.is_replicated
+        )
         name = f"{backend.location} queue={options.queue!r}"
         self.outgoing: Outgoing = outgoing or TaskOutgoing(options, backend.outage_timeout, name, self._launch)
         self._streams = self.outgoing.streams
@@ -100,7 +101,7 @@ class Dispatcher:
             get_future_factory=self._future_factory,
             wake=self._schedule,
             get_running_loop=asyncio.get_running_loop,
-            can_claim_now=self._policy.claims_at_once,
+            can_claim_now=self._steps.policy.claims_at_once,
             encode=options.encode,
             unclaim=self.unclaim_soon,
             default_worker_id=default_worker_id,
@@ -109,8 +110,8 @@ class Dispatcher:
         self.new_future: Callable[[], CallFuture[Any]] = self.submitter.new_future
         self.start: Callable[[Operation], None] = self.submitter.start
         self.unfinished_calls: Callable[[], Unfinished] = self._batcher.unfinished_calls
-        self.timers: Timers = Timers(self, backend)
-        self.waiting_claims: WaitingClaims = WaitingClaims(self, backend, self._policy)
+        self.timers: Timers = Timers(self, backend, self._steps.timers)
+        self.waiting_claims: WaitingClaims = WaitingClaims(self, backend, self._steps)
         self.claim_ahead: ClaimAhead = ClaimAhead(self, options.claim_ahead, backend.statements)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._loop_pid = 0
@@ -548,8 +549,7 @@ class Dispatcher:
 
     def _after_commit(self, batch: Batch, summary: ReplySummary) -> None:
         """Process the reply to a batch, and notify waiting claims."""
-        self._policy.replied(summary.claimable_priority, summary.exhausted_priorities)
-        cleanup_priority = self._policy.cleanup_due(summary.exhausted_priorities, time.monotonic())
+        cleanup_priority = self._steps.on_reply(summary, batch.first_passed)
         if cleanup_priority is not None:
             self._cleanup_priority = cleanup_priority
         if summary.timer_due:
@@ -564,8 +564,7 @@ class Dispatcher:
         for claim, leases in summary.stale_leases:
             self._run_in_background(self._refresh_leases(claim, leases))
         if summary.empty_claims:
-            again = summary.timer_due and not self.timers.are_ignored
-            self.waiting_claims.on_empty(summary.empty_claims, again=again, first_passed=batch.first_passed)
+            self.waiting_claims.on_empty(summary.empty_claims)
         if summary.published_priority is not None and summary.published_priority >= 0:
             self.waiting_claims.on_published(summary.published_priority)
         notify.notify_committed(self._backend.key, batch)
@@ -588,23 +587,18 @@ class Dispatcher:
     async def _refresh_leases(self, claim: Any, leases: list[Any]) -> None:
         """Extend leases that aged while a request was retried, then give them to the caller."""
         try:
-            # One lease of a run extends them all.
-            parts = one_per_run(leases)
-            kept = await self._run_settlements(
-                [Settlement(lease, EXTEND, claim.visibility) for lease in parts], self.set_call_deadline(claim)
-            )
+            accepted = await self._run_settlements(extensions(claim, leases), self.set_call_deadline(claim))
         except BaseException:
             claim.reject(Closed("this transport was closed while a claim was in flight"))
             raise
-        lost = {lease.group_id for lease, ok in zip(parts, kept, strict=True) if not ok}
-        good = [lease for lease in leases if lease.group_id not in lost]
+        good = extended(leases, accepted)
         if claim.is_abandoned:
             for lease in one_per_run(good):
                 self.start(unclaim(lease))
         elif good:
             claim.resolve(good if claim.wants_list else good[0])
         else:
-            claim.applied = True
+            claim.applied, claim.has_polled = True, True
             self.waiting_claims.on_empty([claim])
 
     async def _run_settlements(self, settlements: list[Settlement], until: float | None) -> list[bool]:

@@ -22,13 +22,13 @@ from .._core import (
     ResultSlot,
     RowStream,
     Settlement,
+    Unfinished,
     collect_results,
     one_per_run,
     unclaim,
 )
 from ..backends.base import Query
 from ..backends.clock import QueueClock
-from ..backends.commit_watch import CommitWatch
 from ..backends.locks import NonReentrantLock
 from ..backends.sqlite.database import MAX_BATCH_SIZE, SqliteDatabase
 from ..backends.sqlite.user_connection import UserConnectionPublisher
@@ -38,15 +38,14 @@ from ..sql import Statements
 from ..sql.user_statements import for_sqlite
 from . import notify
 from .claim_ahead import BlockingClaimAhead
+from .claim_steps import ClaimSteps, FindWork, Next, RunTimers, extended, extensions
 from .combined_results import OnLost, accurate_error, first_failure
 from .delivery_thread import DeliveryThread
+from .jobs import run_job
 from .outgoing import RETRY_DELAY, Step, Steps
-from .poll_policy import PollPolicy
-from .prefixes import PrefixIndexes
 from .publish_many import LINGER
 from .publish_soon import PublishFuture, ThreadOutgoing
 from .sleeping_claims import SleepingClaims
-from .timers import DueTimers
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -66,7 +65,7 @@ class BlockingSqliteDispatcher:
 
     def __init__(self, database: SqliteDatabase, options: TransportOptions) -> None:
         self._database = database
-        self._policy = PollPolicy(options.max_poll)
+        self._steps = ClaimSteps(database.statements, database.clock, for_sqlite, options.max_poll)
         self._options = options
         # The deadline of a call counts only if a batch gets no result.
         self.timeout: float = database.busy_timeout
@@ -76,10 +75,7 @@ class BlockingSqliteDispatcher:
         self.clock: QueueClock = database.clock
         self.now: Callable[[], float] = database.clock.now
         self._cleanup_priority: int | None = None
-        self._timers = DueTimers(database.statements, database.clock)
         self._is_timer_due = False
-        self._indexes = PrefixIndexes(database.statements, for_sqlite)
-        self._commits = CommitWatch()
         self._caller = UserConnectionPublisher(database)
         self.closed: bool = False
         self.restart()
@@ -277,11 +273,10 @@ class BlockingSqliteDispatcher:
         outcome = batch.outcome
         assert outcome is not None
         self.outgoing.on_progress()
-        self._policy.replied(outcome.claimable_priority, outcome.exhausted_priorities)
-        self._cleanup_priority = self._policy.cleanup_due(outcome.exhausted_priorities, time.monotonic())
-        self._is_timer_due = outcome.timer_due and not self._timers.are_ignored
+        self._cleanup_priority = self._steps.on_reply(outcome, batch.first_passed)
+        self._is_timer_due = outcome.timer_due
         for call, leases in outcome.stale_leases:
-            # The commit was slow. Return the leases anyway, and let the caller decide.
+            # The commit was slow. The thread of the claim extends the leases.
             call.resolve(leases if call.wants_list else leases[0])
         for call in outcome.empty_claims:
             call.resolve(None)
@@ -319,52 +314,61 @@ class BlockingSqliteDispatcher:
         call.follow_all()
         for ack in acks[-1:]:
             ack.attach_claim(call)
+        call.deadline = time.monotonic() + self.timeout
         return self._claim_until(call, acks[:-1], on_lost)
 
     def _claim_until(self, call: Claim, others: Sequence[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
-        acked = is_held = False
-        may_be_early = self._is_waited_for()
-        call.deadline = time.monotonic() + self.timeout
-        while True:
-            self._run_timers(self._is_timer_due)
+        steps, acked = self._steps, False
+        step = steps.first(call)
+        while step is not Next.FINISH:
             seen = self._sleeping.notifications
-            acks_too = call.ack is not None
             try:
-                self._check_prefix(call)
-                # What a reply says about work is not true for certain groups.
-                at_once = call.group_filter is None and self._policy.claims_at_once(call.min_priority)
-                if acks_too or at_once or is_held or self._find_work(call):
-                    leases = self._claim_next(call, others, on_lost)
-                    if leases:
+                self._prepare(call)
+                if step is Next.POLL:
+                    step = self._poll(call)
+                if step is Next.SEND:
+                    has_acks = call.ack is not None
+                    if leases := self._claim_once(call, others, on_lost):
                         return leases
-                    others = ()
-                    acked = acks_too or acked
+                    others, acked = (), acked or has_acks
                     call.detach_ack()
+                    step = steps.after_empty(call)
             except LeaseLost as error:
                 if on_lost is None:
                     raise
                 # Nothing was claimed, so claim again without the lost lease.
                 on_lost(error)
-                others, acked = (), True
-                continue
+                others, acked, step = (), True, steps.first(call)
             except Unavailable:
                 # `Unavailable` promises that nothing was applied, but the acks were. Return no message.
                 if not acked:
                     raise
-                return []
-            left = call.wait_until - time.monotonic()
-            if left > 0 or self._is_timer_due:
-                self._sleep(max(0.0, min(left, self._policy.rest(self.now()))), seen)
-                call.deadline = time.monotonic() + self.timeout
-            elif may_be_early:
-                # Try once more. The earlier calls for its groups have ended by now, or it is sent behind them.
-                may_be_early, is_held = False, self._write_lock.run(partial(self._hold, call))
-            else:
-                return []
+                break
+            if step is Next.SLEEP:
+                self._sleep(steps.pause([call]), seen)
+                step, call.deadline = Next.POLL, time.monotonic() + self.timeout
+        return []
 
-    def _hold(self, call: Claim) -> bool:
+    def _poll(self, call: Claim) -> Next:
+        # Look at these first. One that ends during the poll may have come too late for it.
+        unfinished = self._write_lock.run(self._unfinished_calls) if self._is_waited_for() else None
+        return self._steps.after_poll(call, run_job(self._steps.poll([call]), self._carry_out), unfinished)
+
+    def _unfinished_calls(self) -> Unfinished:
         self._batcher.take_in(self._arrived)
-        return self._batcher.unfinished_calls().hold(call)
+        return self._batcher.unfinished_calls()
+
+    def _carry_out(self, need: FindWork | RunTimers | Query[Any] | Operation) -> Any:
+        """Return what a job of `ClaimSteps` needs."""
+        if isinstance(need, FindWork):
+            return [self._write_lock.run(partial(self._database.look, *one)) for one in need.filters]
+        if isinstance(need, RunTimers):
+            return self._run_timers()
+        if isinstance(need, Query):
+            return self.query(need)
+        slot = need.future = ResultSlot()
+        self.start([need])
+        return self.wait(slot)
 
     def take_ahead(self, call: Claim) -> Lease[Any] | None:
         """See `BlockingClaimAhead.take`."""
@@ -380,36 +384,18 @@ class BlockingSqliteDispatcher:
 
         return self._write_lock.run(read)
 
-    def _check_prefix(self, call: Claim) -> None:
-        """Let a claim use the indexes for its prefix. Create them if it needs them."""
-        if call.group_filter is None:
-            return
-        check = self._indexes.check([call])
-        for length, creation in self.query(check).items() if check else ():
-            slot = creation.future = ResultSlot()
-            self.start([creation])
-            try:
-                self.wait(slot)
-                self._indexes.created(length)
-            except RqfastError as error:
-                self._indexes.failed(error)
-        self._indexes.choose(call)
-
-    def _claim_next(self, call: Claim, acks: Sequence[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
-        """Claim once, and again if the first groups had reached a limit."""
-        leases = self._claim_once(call, acks, on_lost)
-        while not leases and self._policy.may_find_more(call) and self._find_work(call):
-            call.detach_ack()
-            try:
-                leases = self._claim_once(call, (), on_lost)
-            except Unavailable:
-                # `Unavailable` promises that nothing was applied, but the acks were.
-                break
-        return leases
+    def _prepare(self, call: Claim) -> None:
+        """Run the timers that a reply has reported. Let a claim use the indexes for its prefix, and create them."""
+        if self._is_timer_due:
+            self._run_timers()
+        if call.group_filter is not None:
+            if check := self._steps.indexes.check([call]):
+                run_job(check, self._carry_out)
+            self._steps.indexes.choose(call)
 
     def _claim_once(self, call: Claim, acks: Sequence[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
         slot, others = ResultSlot(), ResultSlot()
-        call.future = slot
+        call.future, call.has_polled = slot, False
         collect_results(others, list(acks), call.deadline)
         if call.ack is not None:
             call.ack.deadline = call.deadline
@@ -422,12 +408,20 @@ class BlockingSqliteDispatcher:
             self.wait(slot)
             if failure is not None:
                 raise accurate_error(failure, [None])
-            return slot.leases()
+            leases = slot.leases()
+            return self._extend(call, leases) if leases and leases[0].remaining() < call.visibility / 2 else leases
         except BaseException as error:
             self._return_unclaimed(slot)
             if isinstance(error, Unavailable):
                 raise accurate_error(error, outcomes) from error.__cause__
             raise
+
+    def _extend(self, call: Claim, leases: list[Lease[Any]]) -> list[Lease[Any]]:
+        """Extend leases that arrived half used, and return those that are left."""
+        slot, calls = ResultSlot(), extensions(call, leases)
+        collect_results(slot, calls, time.monotonic() + self.timeout)
+        self.start(calls)
+        return extended(leases, [not isinstance(one, BaseException) for one in self.wait(slot)])
 
     def _return_unclaimed(self, slot: ResultSlot) -> None:
         """Unclaim the leases of an interrupted caller (Ctrl-C)."""
@@ -437,30 +431,9 @@ class BlockingSqliteDispatcher:
             self._arrived.extend([unclaim(lease) for lease in one_per_run(leases)])
             self._write_lock.run(self._run_batch)
 
-    def _find_work(self, call: Claim) -> bool:
-        began = time.monotonic()
-        look = partial(self._database.look, call.min_priority, call.group_filter)
-        work, next_ready = self._write_lock.run(look)
-        if self._timers.need_a_look(next_ready):
-            self._run_timers(True)
-            work, next_ready = self._write_lock.run(look)
-        self._policy.polled(work, next_ready)
-        self._commits.polled(work, began)
-        return work
-
-    def _run_timers(self, is_due: bool) -> None:
-        """Run the due timers, unless another process was faster."""
+    def _run_timers(self) -> None:
         self._is_timer_due = False
-        if not is_due or self._timers.are_ignored:
-            return
-        try:
-            operation = self.query(self._timers.query(self.now()))
-            if operation is not None:
-                slot = operation.future = ResultSlot()
-                self.start([operation])
-                self.wait(slot)
-        except Unavailable as error:
-            log.warning("the timers of the queue could not be run, the next claim tries again: %s", error)
+        run_job(self._steps.timers.run(self.now()), self._carry_out)
 
     def _sleep(self, pause: float, seen: int) -> None:
         if not self.closed:
@@ -469,11 +442,11 @@ class BlockingSqliteDispatcher:
             raise Closed("this transport was closed while a claim was waiting")
 
     def _wants_poll(self) -> bool:
-        return self._commits.wants_poll(self._write_lock.run(self._database.version))
+        return self._steps.commits.wants_poll(self._write_lock.run(self._database.version))
 
     def stir(self) -> None:
         """Wake the waiting claims to poll again."""
-        self._policy.stirred()
+        self._steps.policy.stirred()
         self._sleeping.wake()
 
     def close(self) -> None:

@@ -6,6 +6,7 @@ import logging
 import math
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Any
 
@@ -13,9 +14,10 @@ import orjson
 
 from .._core import Claim, Transaction
 from ..backends.base import Query, Rows
-from ..errors import RqfastError
+from ..errors import Closed, RqfastError
 from ..sql import Statements
 from ..sql.objects import NUMBER, numbered
+from .jobs import Job
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -64,17 +66,24 @@ class PrefixIndexes:
         bounds = _bounds(claim)
         return bounds is not None and _length(bounds) not in self._lengths and bounds not in self._next_check
 
-    def check(self, claims: Iterable[Claim]) -> Query[dict[int, Transaction]] | None:
-        """Return one query for all prefixes that must be checked now, or None.
-
-        Its result has a transaction for each length whose indexes are missing. After it, call `created` or `failed`.
-        """
+    def check(self, claims: Iterable[Claim]) -> Job[None] | None:
+        """Return a job that creates the missing indexes of the prefixes that must be checked now, or None."""
         now = time.monotonic()
         due = [bounds for claim in claims if (bounds := _bounds(claim)) and self._take_turn(bounds, now)]
-        if not due:
-            return None
+        return self._create(due) if due else None
+
+    def _create(self, due: list[str]) -> Job[None]:
         statement = [self._statements.queue["prefix_state"], f"[{','.join(due)}]", MIN_GROUPS]
-        return Query(["prefix_state"], [statement], partial(self._creations, due), is_weak=True)
+        with suppress(RqfastError):  # The claims report that the database does not answer.
+            missing = yield Query(["prefix_state"], [statement], partial(self._creations, due), is_weak=True)
+            for length, creation in missing.items():
+                try:
+                    yield creation
+                    self._lengths.add(length)
+                except Closed:
+                    return
+                except RqfastError as error:
+                    log.warning("the index for a prefix could not be created, a later claim tries again: %s", error)
 
     def _take_turn(self, bounds: str, now: float) -> bool:
         length = _length(bounds)
@@ -108,11 +117,3 @@ class PrefixIndexes:
         statements: dict[str, list[Any]] = {name: [numbered(texts[name], length)] for name in ("g_prefix", "g_ranked")}
         statements["prefix_guard"] = [texts["prefix_guard"], f"{stem}[0-9]*", MAX_LENGTHS]
         return Transaction([], [], [(name, self._prepare(one)) for name, one in statements.items()])
-
-    def created(self, length: int) -> None:
-        """Note that the indexes for prefixes of this length exist now."""
-        self._lengths.add(length)
-
-    def failed(self, error: RqfastError) -> None:
-        """Note that they could not be created. Claims work without them."""
-        log.warning("the index for a prefix could not be created, a later claim tries again: %s", error)

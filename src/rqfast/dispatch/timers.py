@@ -11,7 +11,6 @@ import logging
 import math
 import random
 import time
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from .._core import AdminOperation
@@ -20,6 +19,7 @@ from ..backends.clock import QueueClock
 from ..errors import Closed, RqfastError
 from ..schedules import MAX_LATE, Rule
 from ..sql import Statements
+from .jobs import Job, run_job_async
 from .time_of_day import TimeOfDay
 
 if TYPE_CHECKING:
@@ -61,8 +61,15 @@ class DueTimers:
         """Return whether timers may be left that were due at `now`. Each operation runs only some of them."""
         return next_ready == 0 and self._last_due < now and not self.are_ignored
 
-    def on_failure(self) -> None:
-        self._last_due = math.inf
+    def run(self, now: float) -> Job[None]:
+        """Run the due timers, unless another client was faster. Claims work without them, so only log errors."""
+        try:
+            if not self.are_ignored and (operation := (yield self.query(now))) is not None:
+                yield operation
+        except RqfastError as error:
+            self._last_due = math.inf
+            if not isinstance(error, Closed):
+                log.warning("the timers of the queue could not be run, the next poll tries again: %s", error)
 
     def query(self, now: float) -> Query[AdminOperation[Any] | None]:
         """Return a query for the operation that runs the due timers. Its result is None if there are none."""
@@ -117,18 +124,11 @@ class DueTimers:
 class Timers:
     """Runs the timers of one async transport."""
 
-    def __init__(self, dispatcher: Dispatcher, backend: Backend) -> None:
+    def __init__(self, dispatcher: Dispatcher, backend: Backend, due: DueTimers) -> None:
         self._dispatcher = dispatcher
         self._backend = backend
-        self._due = DueTimers(backend.statements, backend.clock, backend.is_replicated)
-        self.need_a_look: Callable[[float | None], bool] = self._due.need_a_look
-        self.are_behind: Callable[[float | None, float], bool] = self._due.are_behind
+        self._due = due
         self._running: asyncio.Task[None] | None = None
-
-    @property
-    def are_ignored(self) -> bool:
-        """See `DueTimers`."""
-        return self._due.are_ignored
 
     def start(self, at_once: bool = False) -> asyncio.Task[None] | None:
         """Run the due timers in the background. Return the task, or None if this client ignores them."""
@@ -148,14 +148,10 @@ class Timers:
     async def _run(self, at_once: bool) -> None:
         if self._backend.is_replicated and not at_once:
             await asyncio.sleep(random.uniform(0.0, MAX_DELAY))
-        try:
-            operation = await self._dispatcher.query(self._due.query(self._backend.now()))
-            if operation is not None:
-                await self._dispatcher.submit(operation)
-        except RqfastError as error:
-            self._due.on_failure()
-            if not isinstance(error, Closed):
-                log.warning("the timers of the queue could not be run, the next poll tries again: %s", error)
+        await run_job_async(self._due.run(self._backend.now()), self._carry_out)
+
+    async def _carry_out(self, need: Query[Any] | AdminOperation[Any]) -> Any:
+        return await (self._dispatcher.query(need) if isinstance(need, Query) else self._dispatcher.submit(need))
 
     async def close(self) -> None:
         """Stop."""

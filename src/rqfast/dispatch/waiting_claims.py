@@ -5,23 +5,18 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import sys
 import time
 from asyncio import Future
-from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
-import orjson
-
 from .._core import Claim, Transaction
-from ..backends.base import Backend, ClaimFilter, Query, WorkFound
-from ..backends.commit_watch import CommitWatch
+from ..backends.base import Backend, Query
 from ..call_future import cancel_tasks
 from ..errors import Closed, RqfastError
 from . import notify
-from .poll_policy import PollPolicy
-from .prefixes import PrefixIndexes
+from .claim_steps import ClaimSteps, FindWork, Next, RunTimers
+from .jobs import run_job_async
 
 if TYPE_CHECKING:
     from .async_dispatcher import Dispatcher
@@ -31,9 +26,6 @@ log: logging.Logger = logging.getLogger("rqfast")
 # A publish sends at most this many waiting claims. The batcher puts that many in one request.
 MAX_WOKEN_CLAIMS = 100
 
-# A poll for up to this many filters asks for each of them.
-MAX_PLAIN_FILTERS = 8
-
 # How long the first claim of a prefix waits to learn whether it needs an index, in seconds.
 FIRST_CHECK_TIMEOUT = 1.0
 
@@ -42,15 +34,14 @@ class WaitingClaims:
     """The claims of one async transport that poll before they are sent, also those with `wait=0`.
 
     One poll serves all of them. A claim with `wait=0` is answered by the first poll that began after it arrived.
-    Blocking SQLite claims are not here. They poll in `blocking_sqlite.py`.
+    `ClaimSteps` decides what each does next.
     """
 
-    def __init__(self, dispatcher: Dispatcher, backend: Backend, policy: PollPolicy) -> None:
+    def __init__(self, dispatcher: Dispatcher, backend: Backend, steps: ClaimSteps) -> None:
         self._dispatcher = dispatcher
         self._backend = backend
-        self._policy = policy
-        self._commits = CommitWatch()
-        self._indexes = PrefixIndexes(backend.statements, backend.prepare_statement)
+        self._steps = steps
+        self._indexes = steps.indexes
         self._checking: asyncio.Task[None] | None = None
         self._creating: Future[Any] | None = None
         self._claims: list[Claim] = []
@@ -63,11 +54,10 @@ class WaitingClaims:
         notify.subscribe(backend.key, self.on_notified)
 
     def start(self, claim: Claim) -> None:
-        """Send a claim at once if it will probably find a message or a request is due anyway. Else poll first."""
+        """Take the first step of a claim."""
         claim.follow_all()
         self._dispatcher.set_call_deadline(claim)
-        at_once = claim.group_filter is None and self._policy.claims_at_once(claim.min_priority)
-        if claim.ack is not None or at_once or self._dispatcher.has_waiting:
+        if self._steps.first(claim, self._dispatcher.has_waiting) is Next.SEND:
             claim.deadline = time.monotonic() + self._dispatcher.timeout
             if claim.group_filter is not None:
                 self._indexes.choose(claim)
@@ -97,20 +87,19 @@ class WaitingClaims:
     def _check_prefixes(self, claims: list[Claim]) -> None:
         """Create the indexes that the prefixes of these claims need, in the background. Claims work without them."""
         if (self._checking is None or self._checking.done()) and (check := self._indexes.check(claims)):
-            self._checking = asyncio.ensure_future(self._create_indexes(check))
+            self._checking = asyncio.ensure_future(run_job_async(check, self._carry_out))
 
-    async def _create_indexes(self, check: Query[dict[int, Transaction]]) -> None:
-        with suppress(RqfastError):  # The claims report that the database does not answer.
-            await self._dispatcher.opened()
-            for length, creation in (await self._backend.query(check)).items():
-                try:
-                    self._creating = self._dispatcher.submit(creation, creation)
-                    await self._creating
-                    self._indexes.created(length)
-                except Closed:
-                    raise
-                except RqfastError as error:
-                    self._indexes.failed(error)
+    async def _carry_out(self, need: FindWork | RunTimers | Query[Any] | Transaction) -> Any:
+        """Return what a job of `ClaimSteps` needs."""
+        await self._dispatcher.opened()
+        if isinstance(need, FindWork):
+            return await self._backend.find_work(need.filters)
+        if isinstance(need, RunTimers):
+            return await self._dispatcher.timers.run(need.at_once)
+        if isinstance(need, Query):
+            return await self._backend.query(need)
+        self._creating = self._dispatcher.submit(need, need)
+        return await self._creating
 
     async def _choose_indexes(self, claims: list[Claim]) -> None:
         """Let claims use their indexes. Without one, the first claim of a large prefix would take much longer."""
@@ -133,20 +122,13 @@ class WaitingClaims:
         elif self._notified is not None and (not claim.has_polled or claim.wait_until < self._sleeping_until):
             self._notified.set()
 
-    def on_empty(self, claims: list[Claim], *, again: bool = False, first_passed: float = math.inf) -> None:
-        """Answer claims that found nothing, or let them wait again.
-
-        Args:
-            again: a timer is due, after which there may be work. Poll again for all claims.
-            first_passed: see `Batch`. A claim that has passed an earlier call polls again.
-        """
+    def on_empty(self, claims: list[Claim]) -> None:
+        """Answer claims that found nothing, or let them wait again."""
         for claim in claims:
             claim.detach_ack()
-            more = again or (first_passed < claim.made and not claim.may_overtake) or self._policy.may_find_more(claim)
-            if claim.is_ended or (claim.wait_until <= time.monotonic() and not more):
+            if self._steps.after_empty(claim) is Next.FINISH:
                 claim.resolve(claim.empty())
             else:
-                claim.has_polled = not more
                 claim.deadline = float("inf")
                 self._dispatcher.set_call_deadline(claim)
                 self._add(claim)
@@ -174,7 +156,7 @@ class WaitingClaims:
 
     def on_notified(self) -> None:
         """Poll soon, because this process published a message. Works in any thread."""
-        self._policy.stirred()
+        self._steps.policy.stirred()
         loop = self._loop
         if self._task is None or loop is None or loop.is_closed() or self._wakeup_scheduled:
             return
@@ -221,75 +203,37 @@ class WaitingClaims:
         self._polled, self._claims = polled.copy(), []
         if not polled:
             return
-        began = time.monotonic()
         # Look at these first. One that ends during the poll may have come too late for it.
         unfinished = None if all(claim.may_overtake for claim in polled) else self._dispatcher.unfinished_calls()
         try:
             await self._dispatcher.opened()
             await self._choose_indexes(polled)
-            found = await self._find_work_after_timers(polled)
+            has_work = await run_job_async(self._steps.poll(polled), self._carry_out)
         except BaseException:
             self._claims = self._polled + self._claims
             raise
         finally:
             polled, self._polled = self._polled, []
-        next_ready = min((ready for _, ready in found.values() if ready is not None), default=None)
-        has_work = {one for one, (is_work, _) in found.items() if is_work}
-        self._policy.polled(bool(has_work), next_ready)
-        self._commits.polled(bool(has_work), began)
-        now = time.monotonic()
         for claim in polled:
             if claim.is_abandoned:
                 continue
-            if (claim.min_priority, claim.group_filter) in has_work:
-                self._send(claim, now)
-            elif claim.wait_until > now:
-                claim.has_polled = True
+            step = self._steps.after_poll(claim, has_work, unfinished)
+            if step is Next.SEND:
+                self._send(claim, time.monotonic())
+            elif step is Next.SLEEP:
                 self._claims.append(claim)
-            elif unfinished is not None and unfinished.hold(claim):
-                self._send(claim, now)
             else:
                 claim.resolve(claim.empty())
 
-    async def _find_work_after_timers(self, claims: list[Claim]) -> dict[ClaimFilter, WorkFound]:
-        """Poll, and run the timers that are due. They may publish a message, or remove the one that was found."""
-        timers, now = self._dispatcher.timers, self._backend.now()
-        filters: list[ClaimFilter] = list(dict.fromkeys((one.min_priority, one.group_filter) for one in claims))
-        found = await self._find_work(filters)
-        is_due = timers.need_a_look(found[filters[0]][1])
-        while is_due:
-            await timers.run(at_once=found[filters[0]][1] != 0)
-            found = await self._find_work(filters)
-            # A claim that does not wait must not miss the messages behind an expired one.
-            ending = {(one.min_priority, one.group_filter) for one in claims if one.wait_until <= time.monotonic()}
-            is_due = timers.are_behind(found[filters[0]][1], now) and any(
-                not found[one][0] for one in ending & found.keys()
-            )
-        return found
-
-    async def _find_work(self, filters: list[ClaimFilter]) -> dict[ClaimFilter, WorkFound]:
-        """Poll for the first filter, and for all others that may have work.
-
-        The database compiles a long statement for each. So if they are many, a short one first finds those with groups.
-        """
-        if len(filters) > MAX_PLAIN_FILTERS:
-            ranges = orjson.dumps([_range(groups) for _, groups in filters]).decode()
-            statement = [self._backend.statements.queue["ranges_with_groups"], ranges]
-            [rows] = await self._backend.query(Query(["ranges_with_groups"], [statement], list, is_weak=True))
-            filters = [filters[position] for position in {0, *(row[0] for row in rows)}]
-        return dict(zip(filters, await self._backend.find_work(filters), strict=True))
-
     async def _sleep(self) -> None:
         """Wait until the next poll is due, this process or a hub reports a message, or the file changes."""
-        now = time.monotonic()
-        left = min(claim.wait_until for claim in self._claims) - now
-        pause = min(self._policy.rest(self._backend.now()), max(left, 0.0))
-        self._sleeping_until = now + pause
+        pause = self._steps.pause(self._claims)
+        self._sleeping_until = time.monotonic() + pause
         assert self._notified is not None
         takes_any = any(claim.group_filter is None and claim.min_priority == 0 for claim in self._claims)
         self._backend.hub.wake_on_work(self._notified, takes_any)
         try:
-            with self._backend.wake_on_commit(self._commits, self._notified.set):
+            with self._backend.wake_on_commit(self._steps.commits, self._notified.set):
                 async with asyncio.timeout(pause):
                     await self._notified.wait()
         except TimeoutError:
@@ -306,14 +250,6 @@ class WaitingClaims:
         self._fail(Closed("this transport was closed while a claim was waiting"))
         await cancel_tasks(self._task, self._checking)
         self._fail(Closed("this transport was closed while a claim was waiting"))
-
-
-def _range(groups: tuple[str, str] | None) -> tuple[str, str]:
-    """Return two names that include all groups of a filter."""
-    if groups is None:
-        return "", chr(sys.maxunicode) * 2
-    names = orjson.loads(groups[1])
-    return min(names, default=""), max(names, default="")
 
 
 def _share_statement(claim: Claim, other: Claim) -> bool:
