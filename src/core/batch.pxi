@@ -22,6 +22,7 @@ cdef class ReplySummary:
         stale_leases: pairs of a claim and its leases, which lost time in a resend.
         next_step: an admin operation with steps left, or None.
         timer_due: somebody must run the queue's timers.
+        has_claimed: a claim has found a message.
     """
 
     cdef readonly double t
@@ -34,6 +35,7 @@ cdef class ReplySummary:
     cdef readonly list stale_leases
     cdef readonly AdminOperation next_step
     cdef readonly bint timer_due
+    cdef readonly bint has_claimed
 
     def __init__(self):
         self.empty_claims = []
@@ -388,6 +390,7 @@ cdef class Batch:
             return False
         claim_set.claims.append(call)
         claim_set.limit += call.limit
+        claim_set.ahead_of = max(claim_set.ahead_of, call.ahead_of)
         if claim_set.worker is not None and claim_set.worker != call.worker:
             claim_set.worker = None
         self.rows += call.limit
@@ -640,6 +643,7 @@ cdef class Batch:
         cdef Lease lease
         cdef list leases
         cdef Py_ssize_t groups = count
+        outcome.has_claimed |= count > 0
         # RETURNING has no defined order.
         if claim_set.run:
             leases = _runs_from_rows(sorted(rows, key=_claim_order_key), claim_set.token, claim_set.runs, decode, clock)

@@ -438,7 +438,8 @@ cdef class Claim(Operation):
 
     A worker sets `runs` to take the runs of that many groups. They share `limit`, and each has at most `depth` messages.
 
-    With `is_ahead`, it may leave large events in the queue. See sql/queue/ahead.sql.
+    With `is_ahead`, it may leave large events in the queue. See sql/queue/ahead.sql. `ahead_of` is how many messages its
+    worker's claims in flight ask for. They share the limits on bytes.
 
     With `is_held`, it waits for the earlier calls for its groups. With `may_overtake`, it never does.
     """
@@ -457,6 +458,7 @@ cdef class Claim(Operation):
     cdef public bint has_polled
     cdef public bint is_ended
     cdef public bint is_ahead
+    cdef public Py_ssize_t ahead_of
     cdef public bint applied
     cdef public bint may_overtake
     cdef bint is_held

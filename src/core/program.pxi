@@ -220,7 +220,7 @@ cdef class Program(StatementList):
 
     cdef int _claim_runs(self, ClaimSet claim) except -1:
         # See sql/queue/followers.sql.
-        is_workers, size = (1, AHEAD_BYTES) if claim.runs else (0, RUN_BYTES)
+        is_workers, size = (1, AHEAD_BYTES * claim.limit // max(claim.limit, claim.ahead_of)) if claim.runs else (0, RUN_BYTES)
         self._add(RUN_START, [claim.token, claim.visibility, is_workers])
         self._add(RUN_PICK, [claim.token, claim.depth or claim.limit, is_workers, claim.limit, size])
         self.claim_slots.append((len(self.sql), [claim]))

@@ -9,10 +9,11 @@ cdef class ClaimSet:
     cdef int min_priority
     cdef Py_ssize_t limit
     cdef bint run
-    # See `Claim`. In a hub, `depth` is 0.
+    # See `Claim`. In a hub, `depth` and `ahead_of` are 0.
     cdef Py_ssize_t runs
     cdef Py_ssize_t depth
     cdef bint is_ahead
+    cdef Py_ssize_t ahead_of
     cdef tuple group_filter
     cdef list claims
     cdef str token

@@ -137,8 +137,10 @@ cdef class StatementList:
     cdef int _choose_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
         self._stamp_groups(claims, count)
         if claims.is_ahead:
-            self._add(CLAIM_SURPLUS_REFUND, [AHEAD_BYTES // count, claims.visibility])
-            self._add(CLAIM_SURPLUS, [AHEAD_BYTES // count, claims.visibility])
+            in_flight = max(count, claims.ahead_of)
+            parameters = [AHEAD_BYTES // in_flight, claims.visibility, max(1, MAX_LARGE * count // in_flight)]
+            self._add(CLAIM_SURPLUS_REFUND, parameters)
+            self._add(CLAIM_SURPLUS, parameters)
         return 0
 
     cdef int _stamp_groups(self, ClaimSet claims, Py_ssize_t count) except -1:

@@ -36,7 +36,7 @@ cdef enum:
     # A line is due.
     TRY_NEXT = 4096
 
-# A claim ahead of a worker's handlers takes at most AHEAD_BYTES of events, and MAX_LARGE events that exceed their share.
+# The claims ahead of a worker's handlers share AHEAD_BYTES of events, and MAX_LARGE events that exceed their share.
 AHEAD_BYTES, MAX_LARGE = 16 << 20, 16
 
 # The events of a `claim_run` end after this many bytes, because SQLite limits the length of a text. Those of a worker's runs
@@ -54,7 +54,7 @@ CONSTANTS = {
     "NACK": OP_NACK, "PARK": OP_PARK, "DEFER": OP_DEFER, "EXTEND": OP_EXTEND, "DEAD": OP_DEAD, "UNCLAIM": OP_UNCLAIM,
     "ALWAYS_PUBLISH": ALWAYS_PUBLISH, "SKIP": SKIP, "REPLACE": REPLACE,
     "TIMER_DUE": TIMER_DUE, "GROUPS_WAIT": GROUPS_WAIT, "TRY_NEXT": TRY_NEXT,
-    "PARKED": f"'{PARKED}'", "MAX_LARGE": MAX_LARGE, "SEPARATOR": f"char{tuple(map(ord, SEPARATOR))}",
+    "PARKED": f"'{PARKED}'", "SEPARATOR": f"char{tuple(map(ord, SEPARATOR))}",
 }
 
 # The JSON lists that the core sends, each with the function that writes it. In SQL, {publish.key} is 7.

@@ -432,6 +432,7 @@ class Claim(Operation):
     is_ended: bool
     may_overtake: bool
     is_ahead: bool
+    ahead_of: int
     applied: bool
     ack: Settlement | None
     def __init__(
@@ -548,6 +549,7 @@ class ReplySummary:
     stale_leases: list[tuple[Claim, list[Lease[Any]]]]
     next_step: AdminOperation | None
     timer_due: bool
+    has_claimed: bool
 
 @final
 class Batch:

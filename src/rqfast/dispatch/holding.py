@@ -90,11 +90,11 @@ class HoldPolicy:
     def __init__(self, limits: KnownLimits, min_remaining: float, max_wait: float = math.inf) -> None:
         self._limits = limits
         self._min_remaining = min_remaining
-        self._max_wait = max_wait
+        self.max_wait = max_wait
 
     def must_return(self, message: Any, waited: float) -> bool:
         """Return whether a message that has waited for this many seconds must go back to its group."""
-        if waited > self._max_wait or self.is_old(message) or (type(message) is Lease and has_expired(message)):
+        if waited > self.max_wait or self.is_old(message) or (type(message) is Lease and has_expired(message)):
             return True
         return waited > MAX_URGENT_WAIT and type(message) is Lease and self._limits.urgent.match(message.group_id)
 

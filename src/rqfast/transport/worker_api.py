@@ -13,6 +13,7 @@ from .. import validation
 from .._core import (
     ACK,
     DEAD,
+    MAX_LARGE,
     NACK,
     PARK,
     UNCLAIM,
@@ -109,11 +110,14 @@ class WorkerApi:
 
     # -- the queue ----------------------------------------------------------------------------------------
 
-    def claim(self, claim: Claim, *, waits: bool, is_ahead: bool = False) -> ClaimFuture:
-        """Run a claim. With `waits`, it waits for a message until `end_wait`."""
+    def claim(self, claim: Claim, *, waits: bool, ahead_of: int = 0) -> ClaimFuture:
+        """Run a claim. With `waits`, it waits for a message until `end_wait`. See `Claim` for `ahead_of`."""
         claim.wait_until, claim.deadline = math.inf if waits else -math.inf, math.inf
         # A worker claims again anyway, and must not wait for a producer that shares its connection.
-        claim.is_ahead, claim.may_overtake = is_ahead, True
+        claim.may_overtake = True
+        # A claim of few groups cannot get too many large heads, so it skips that check.
+        claim.is_ahead = ahead_of * (claim.runs or claim.limit) > MAX_LARGE * claim.limit
+        claim.ahead_of = ahead_of
         return self._dispatcher.submit_claim(claim)
 
     def ack_all(self, leases: list[Lease[Any]]) -> Future[list[BaseException | None]]:

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from itertools import groupby
 from operator import attrgetter
 
-from .._core import MAX_LARGE
 from ..dispatch.holding import KnownLimits
 from ..errors import OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
 from ..hooks import HookSet
@@ -21,9 +20,10 @@ from .delivery import Claimed, Delivery
 from .held import HeldMessages
 from .hook_events import EventEmitter
 from .job_routes import JobRoutes, has_scheduled
-from .outages import OUTAGES, OutageBackoff, OutageLog
+from .outages import OUTAGES, OutageLog
 from .outcomes import Counts
-from .room import Room, make_room
+from .pipeline import Pipeline, Request
+from .room import Room, Wanted, make_room
 from .settlement import Settler
 from .slots import Slots
 from .sources import MessageSource
@@ -76,7 +76,11 @@ class Consumer:
         self.loop: asyncio.AbstractEventLoop = asyncio.get_running_loop()
         self.routes: JobRoutes | None = None
         events = EventEmitter(self.name, source.name, shared.hooks, source.now)
-        self.settler: Settler = Settler(subscription, source, visibility, events, self.notify, shared.on_fatal)
+        self._changed = asyncio.Event()
+        self.settler: Settler = Settler(
+            subscription, source, visibility, events, self.notify, self._changed.set, shared.on_fatal
+        )
+        self._pipeline = Pipeline(self.settler, self._changed.set)
         self.active: set[Delivery] = self.settler.active
         self.counts: Counts = self.settler.counts
         self._shared = shared
@@ -90,60 +94,37 @@ class Consumer:
         self.claims: int = 0
         self._task: asyncio.Task[None] | None = None
         self._interrupted: asyncio.Task[None] | None = None
-        self._changed = asyncio.Event()
         self._progress = asyncio.Event()
         self._adopted: list[Delivery] = []
         self._look: asyncio.Future[None] | None = None
         self._deep_groups = DeepGroups(subscription, source.now)
         self._outage = OutageLog(self.name)
-        self._backoff = OutageBackoff()
         self._refused_since: float | None = None
-        self._is_stopping = self._has_failed = False
+        self._is_stopping = self._has_failed = self._has_news = self._is_admitting = False
         shared.quarantine.members.append(self.slots)
 
     # -- the stages ---------------------------------------------------------------------------------------
 
     async def _run(self) -> None:
         """Pass each message through the stages: claim, route, admit, call, settle."""
-        settled: list[Delivery] = []
         while not (self._is_stopping and self.is_idle):
+            claimed = await self._claim()
             try:
-                claimed = await self._claim(settled)
-                own = await self._route(claimed)
-                admitted = await self._admit(own)
+                self._is_admitting = True
+                admitted = await self._admit(await self._route(claimed)) if claimed else []
             finally:
-                self.work.is_claiming = False
+                self._is_admitting = False
             await self._call(admitted)
-            settled = await self._settle()
+            self._settle()
 
-    async def _claim(self, settled: list[Delivery]) -> list[Delivery]:
-        """Claim as many messages as there is room for, in the request that has these settlements."""
-        deliveries, self._adopted = self._adopted, []
-        count = 0 if deliveries else self._wanted(settled)
-        # This only waits for messages if nothing depends on an answer.
-        look = self._look
-        is_urgent = look or self._changed.is_set() or self._outage.is_down or self._quarantine.waits_for(settled)
-        waits = self._room.may_wait and not is_urgent
-        is_ahead = not self._room.may_wait and count > MAX_LARGE
-        error: RqfastError | None = None
-        if count:
-            self.work.is_claiming = True
-            try:
-                deliveries = self._deliveries(await self.source.claim(count, waits=waits, is_ahead=is_ahead))
-            except (Unavailable, OutcomeUnknown, SchemaError, StatementError) as failure:
-                self._outage.log_failure(error := failure)
-            else:
-                self._outage.log_recovery()
-                self._room.on_claimed(count, deliveries, settled)
-                self._deep_groups.on_claimed(deliveries, settled, self.settler.seconds)
-        if look is not None and not look.done() and error is None and (count or self.work.is_paused):
-            self._look = None
-            look.set_result(None)
-        if count or deliveries:
-            self._changed.set()
-        # A handler may need what has committed with the settlement before it.
-        await self._check(await self.settler.sent() or error, deliveries)
-        return deliveries
+    async def _claim(self) -> list[Delivery]:
+        """Wait until there is something to do. Return the messages that replies have brought meanwhile."""
+        await self._changed.wait()
+        claimed, self._adopted = self._adopted, []
+        while request := self._pipeline.take_answered():
+            claimed += self._read_reply(request)
+        self._changed.clear()
+        return claimed
 
     async def _route(self, claimed: list[Delivery]) -> list[Delivery]:
         """Return the messages that are for this subscription. The runs of periodic jobs go to their jobs."""
@@ -158,7 +139,7 @@ class Consumer:
         except OUTAGES as error:
             self._outage.log_failure(error)
             self.settler.unclaim(own)
-            await self._check(error, [])
+            self._check(error)
             return []
         own = self._quarantine.admit(self.slots, own) if self.is_serving else own
         admitted = self._room.admit(own) if self.work.may_start() else []
@@ -169,26 +150,38 @@ class Consumer:
 
     async def _call(self, admitted: list[Delivery]) -> None:
         """Give messages to the slots. Those that find no free slot are held."""
-        if admitted:
-            self.held.add(admitted, is_ahead=not self._room.may_wait)
-            self.slots.fill()
-        if admitted and self._room.seconds_for(self._in_work) < self._room.linger:
+        self.work.is_claiming = self._pipeline.asked > 0
+        if not admitted:
+            return
+        self.held.add(admitted)
+        self.slots.fill()
+        if self._room.seconds_for(self._in_work) < self._room.linger:
             # A request costs more than waiting for these handlers.
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._room.linger):
                     while self.slots.count:
-                        self._changed.clear()
-                        await self._changed.wait()
-            self._changed.set()
+                        self._progress.clear()
+                        await self._progress.wait()
 
-    async def _settle(self) -> list[Delivery]:
-        """Wait until there is something to do. Then start to save all outcomes, and return their messages."""
+    def _settle(self) -> None:
+        """Start to save all outcomes, and to claim as many messages as there is room for. Do not wait for the reply."""
         self._progress.set()
         self._quarantine.notify()
-        if not (self._is_stopping and self.is_idle):
-            await self._changed.wait()
-        self._changed.clear()
-        return self.settler.send()
+        if not self._has_news or self.settler.must_wait or not self._pipeline.may_send():
+            return
+        self._has_news = False
+        settled, saving = self.settler.send()
+        wanted, claim, look = self._wanted(settled), None, self._look
+        if wanted.size:
+            # This only waits for messages if nothing depends on an answer.
+            waits = not (wanted.is_ahead or look or self._has_news or self._outage.is_down)
+            ahead_of = wanted.size + self._pipeline.asked if wanted.is_ahead else 0
+            claim = self.source.claim(wanted.size, waits=waits, ahead_of=ahead_of)
+            self.work.is_claiming = True
+        elif self.work.is_paused:
+            self._end_look(look)
+        if claim is not None or saving:
+            self._pipeline.add(Request(settled, saving, wanted, claim, look))
 
     # -- claiming -----------------------------------------------------------------------------------------
 
@@ -199,15 +192,40 @@ class Consumer:
             return len(self.held) + self.slots.count
         return self.held.messages + self.slots.count * (self.subscription.batch or 1)
 
-    def _wanted(self, settled: list[Delivery]) -> int:
+    def _wanted(self, settled: list[Delivery]) -> Wanted:
         """Return how many messages or runs to claim now."""
-        count = 0
-        if self.work.may_start() and not self.work.is_renewal_late:
-            waiting = (self.held.messages if self.subscription.batch else len(self.held)) + self.settler.unfinished
-            count = self._room.wanted(self.slots.count, waiting, settled, self.slots.take_busy_seconds())
-            if self._room.needs_limits:
-                self.held.read_limits()
-        return count
+        if not self.work.may_start() or self.work.is_renewal_late:
+            return Wanted()
+        waiting = self.held.messages if self.subscription.batch else len(self.held)
+        waiting += self._pipeline.asked + len(self._adopted) + self.settler.unfinished
+        slots = self.slots
+        wanted = self._room.wanted(slots.count, waiting, settled, slots.take_slot_seconds(), self._pipeline.trip)
+        if self._room.needs_limits:
+            self.held.read_limits()
+        return wanted
+
+    def _read_reply(self, request: Request) -> list[Delivery]:
+        """Return the messages that a request has claimed."""
+        claim, error = request.claim, None
+        claimed: list[Delivery] = []
+        if claim is not None and not claim.cancelled():
+            try:
+                claimed = self._deliveries(claim.result())
+            except (Unavailable, OutcomeUnknown, SchemaError, StatementError) as failure:
+                self._outage.log_failure(error := failure)
+            else:
+                self._outage.log_recovery()
+                self._room.on_claimed(request.wanted, claimed, request.settled)
+                self._deep_groups.on_claimed(claimed, request.settled, self.settler.seconds)
+                self._end_look(request.look)
+        self._check(self.settler.take_error() or error)
+        if request.wanted.size:
+            self.notify()
+        if request.was_blocked and request.wanted.is_ahead:
+            # They have waited in the connection, and their groups may be paused by now.
+            self.held.return_late(claimed)
+            return []
+        return claimed
 
     def _deliveries(self, messages: list[Claimed]) -> list[Delivery]:
         """Return a delivery for each message, or for the first one of each run."""
@@ -238,8 +256,8 @@ class Consumer:
         self._adopted += self.track([message])
         self.notify()
 
-    async def _check(self, error: RqfastError | None, claimed: list[Delivery]) -> None:
-        """Sleep after a request that has failed.
+    def _check(self, error: RqfastError | None) -> None:
+        """Note how a request has ended.
 
         Raises:
             SchemaError, StatementError: the queue's tables keep refusing requests.
@@ -253,16 +271,15 @@ class Consumer:
         elif time.monotonic() - self._refused_since > MAX_REFUSED:
             raise error
         if error is None:
-            self._backoff.reset()
-        elif not claimed:
-            self.work.is_claiming = False
-            await self._backoff.wait()
-            self._changed.set()
+            self._pipeline.on_success()
+        else:
+            self._pipeline.on_failure()
 
     def notify(self) -> None:
         """Let the loop send what has changed. A claim that waits for messages ends for that."""
         self._progress.set()
-        if not self._changed.is_set():
+        if not self._has_news:
+            self._has_news = True
             self._changed.set()
             self.source.end_wait()
 
@@ -272,10 +289,17 @@ class Consumer:
         self.notify()
         return self._look
 
+    def _end_look(self, look: asyncio.Future[None] | None) -> None:
+        if look is not None and not look.done():
+            look.set_result(None)
+        if look is self._look:
+            self._look = None
+
     # -- starting, pausing and stopping -------------------------------------------------------------------
 
     def start(self) -> None:
-        self._changed.clear()
+        self.notify()
+        self._changed.set()
         # A task factory might start it at once.
         self._task = asyncio.Task(self._run(), name=f"rqfast: claims of {self.name}")
         self._task.add_done_callback(self._on_ended)
@@ -298,7 +322,6 @@ class Consumer:
         self.settler.unclaim([one for one in self.active.copy() if one.task is task and one.outcome is None])
         if not (self._is_stopping and self.is_idle):
             self.start()
-            self._changed.set()
 
     @property
     def is_idle(self) -> bool:
@@ -334,9 +357,11 @@ class Consumer:
     def _interrupt(self) -> None:
         self.held.return_all()
         self._quarantine.return_all(self.slots)
+        self._pipeline.drop_claims()
         self.notify()
-        if self.work.is_claiming and self._task is not None:
-            # The database may not answer. The transport unclaims what a cancelled claim gets.
+        self._changed.set()
+        if self._is_admitting and self._task is not None:
+            # The database may not answer the reads of these stages.
             self._interrupted = self._task
             self._task.cancel()
 
@@ -354,12 +379,13 @@ class Consumer:
         self.notify()
         with suppress(TimeoutError):
             async with asyncio.timeout(UNCLAIM_TIMEOUT):
-                while self._task is not None and not self._task.done() and (self.work.is_claiming or not self.is_idle):
+                while self._task is not None and not self._task.done() and not self.is_idle:
                     await asyncio.wait((self._task,))
                 await self.source.drain()
         task, self._task = self._task, None
         if task is not None:
             task.cancel()  # The database does not answer.
+        self._pipeline.close()
         self.held.close()
         self.settler.close()
         return tasks

@@ -25,9 +25,6 @@ MIN_LEASE_FRACTION = 0.1
 # How often held messages are checked, in seconds. If a check is missing for longer, a handler blocks the loop.
 CHECK_INTERVAL, BLOCKED_AFTER = 0.04, 0.15
 
-# If the reply to a claim is read after more than this many seconds, the rest is time that its messages have waited.
-SLOW_REPLY = 0.25
-
 
 class HeldMessages:
     """Keeps messages in the order in which they start, and unclaims those that `HoldPolicy` refuses.
@@ -65,15 +62,9 @@ class HeldMessages:
         with self._lock:
             return sum([one.size for one in self._waiting])
 
-    def add(self, deliveries: list[Delivery], *, is_ahead: bool) -> None:
-        """Hold messages. Those that went back before, and those that should not wait, go first.
-
-        Args:
-            is_ahead: whether they were claimed for handlers that seemed to be quick. Then a late reply counts too.
-        """
-        now = self._now()
-        if is_ahead:
-            now = min(now, deliveries[0].message.expires_at - self._visibility + SLOW_REPLY)
+    def add(self, deliveries: list[Delivery]) -> None:
+        """Hold messages. Those that went back before, and those that should not wait, go first."""
+        now, self._policy.max_wait = self._now(), self._room.max_wait
         first, others = self._passed_over.split(deliveries)
         for delivery in deliveries:
             delivery.held_since = now

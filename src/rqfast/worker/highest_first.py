@@ -6,7 +6,7 @@ import math
 import time
 from typing import Any
 
-from .._core import Lease
+from .._core import ClaimFuture, Lease
 from .sources import QueueSource
 
 HIGHEST = 4
@@ -19,19 +19,29 @@ class HighestFirstSource(QueueSource):
 
     _found = 0
     _valid_until = -math.inf
-    _may_wait = False
+    _ends = 0
 
-    async def claim(self, limit: int, *, waits: bool = True, is_ahead: bool = False) -> list[Lease[Any]]:
-        self._may_wait = waits
+    def claim(self, limit: int, *, waits: bool = True, ahead_of: int = 0) -> ClaimFuture:
         is_valid = time.monotonic() < self._valid_until
-        if is_valid and (claimed := await self._claim(limit, self._found, False, is_ahead)):
+        # The first claim starts at once, so that it joins the request of the settlements.
+        first = self._claim(limit, self._found if is_valid else HIGHEST, False, ahead_of)
+        return self._in_task(self._search(first, is_valid, limit, self._ends if waits else -1, ahead_of), [first])
+
+    async def _search(
+        self, first: ClaimFuture, is_valid: bool, limit: int, ends: int, ahead_of: int
+    ) -> list[Lease[Any]]:
+        """Continue after the first claim. Wait for a message if `end_wait` was called exactly `ends` times."""
+        claimed: list[Lease[Any]] = await first
+        if claimed and is_valid:
             return claimed
         for priority in range(HIGHEST, self._min_priority - 1, -1):
-            if claimed := await self._claim(limit, priority, False, is_ahead):
+            if is_valid or priority < HIGHEST:
+                claimed = await self._claim(limit, priority, False, ahead_of)
+            if claimed:
                 self._found, self._valid_until = priority, time.monotonic() + SEARCH_LASTS
                 return claimed
-        return await super().claim(limit) if self._may_wait else []
+        return await super().claim(limit) if ends == self._ends else []
 
     def end_wait(self) -> None:
-        self._may_wait = False
+        self._ends += 1
         super().end_wait()

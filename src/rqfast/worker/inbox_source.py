@@ -14,7 +14,7 @@ from typing import Any
 
 import orjson
 
-from .._core import ClaimFuture
+from .._core import MAX_LARGE, ClaimFuture
 from ..backends.commit_watch import CommitWatch
 from ..dispatch import notify
 from ..errors import Closed, LeaseLost, RqfastError, Unavailable
@@ -49,14 +49,14 @@ class PendingClaim:
         future: gets the rows.
         claim: the future that the caller has. It must stay alive until the result comes.
         waits: whether it waits for rows. Otherwise, the result can be an empty list.
-        is_ahead: see `MessageSource.claim`.
+        ahead_of: see `MessageSource.claim`.
     """
 
     limit: int
     future: Future[list[Row]]
     claim: ClaimFuture
     waits: bool
-    is_ahead: bool
+    ahead_of: int
 
 
 class InboxSource(MessageSource):
@@ -145,13 +145,13 @@ class InboxSource(MessageSource):
 
     # -- claims -------------------------------------------------------------------------------------------
 
-    def claim(self, limit: int, *, waits: bool = True, is_ahead: bool = False) -> ClaimFuture:
+    def claim(self, limit: int, *, waits: bool = True, ahead_of: int = 0) -> ClaimFuture:
         """See `MessageSource.claim`. If a group is worked in order, the result has at most one of its rows."""
         future: Future[list[Row]] = asyncio.get_running_loop().create_future()
         on_unused: Any = self._unclaim_unused
         result = ClaimFuture(future, on_unused)
         future.add_done_callback(self._on_claim_done)
-        self._claims.append(PendingClaim(min(limit, MAX_ROWS), future, result, waits, is_ahead))
+        self._claims.append(PendingClaim(min(limit, MAX_ROWS), future, result, waits, ahead_of))
         self._wake()
         return result
 
@@ -421,7 +421,7 @@ class InboxSource(MessageSource):
         if limit:
             pick, cursor, refused = self._cursor.search(sql).pick, self._cursor.parameter(), self._refused.parameter()
             request.claim(limit, self._visibility, pick, cursor, refused, self._worker_id)
-            if all(claim.is_ahead for claim in self._taken):
+            if limit > MAX_LARGE and any(claim.ahead_of for claim in self._taken):
                 request.leave_large_rows(limit)
         additions = [one.addition for one in settlements if one.addition is not None]
         result: tuple[list[int], list[Row]] = await self._api.on_table(

@@ -27,9 +27,12 @@ class OutageBackoff:
     def __init__(self) -> None:
         self._seconds = MIN_BACKOFF
 
+    def next_pause(self) -> float:
+        seconds, self._seconds = self._seconds, min(self._seconds * 2, MAX_BACKOFF)
+        return seconds
+
     async def wait(self) -> None:
-        await asyncio.sleep(self._seconds)
-        self._seconds = min(self._seconds * 2, MAX_BACKOFF)
+        await asyncio.sleep(self.next_pause())
 
     def reset(self) -> None:
         self._seconds = MIN_BACKOFF

@@ -28,11 +28,12 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 class Settler:
     """Ends the messages of one subscription: saves their outcomes, or unclaims them.
 
-    A settlement that meets an outage is sent again, before all later ones. All methods but `add_directly` must be
-    called on the worker's loop.
+    A settlement that meets an outage is sent again, before all later ones of its group. All methods but `add_directly`
+    must be called on the worker's loop.
 
     Args:
         notify: called when there is something to send.
+        on_answer: called when settlements have their results.
         on_fatal: called with an error that a retry cannot fix.
 
     Attributes:
@@ -49,6 +50,7 @@ class Settler:
         visibility: float,
         events: EventEmitter,
         notify: Callable[[], None],
+        on_answer: Callable[[], None],
         on_fatal: Callable[[BaseException], None],
     ) -> None:
         self._name = subscription.name
@@ -57,6 +59,7 @@ class Settler:
         self._visibility = visibility
         self._events = events
         self._notify = notify
+        self._on_answer = on_answer
         self._on_fatal = on_fatal
         self._loop = asyncio.get_running_loop()
         # A trigger of a user table chooses its own error text, which may look like that of a missing table.
@@ -65,12 +68,11 @@ class Settler:
         self._started: list[Delivery] = []
         self._again: list[Delivery] = []
         self._sent: dict[Future[Any], list[Delivery]] = {}
-        self._awaited: list[Future[Any]] = []
-        self._answered = asyncio.Event()
+        self._saving: list[Future[Any]] = []
         self._refusals: set[asyncio.Task[None]] = set()
         self._waiters: dict[Delivery, asyncio.Event] = {}
         self._error: RqfastError | None = None
-        self._repeated = 0
+        self._repeated: list[Delivery] = []
         self._is_notified = False
         self.active: set[Delivery] = set()
         self.counts: Counts = Counts()
@@ -85,7 +87,7 @@ class Settler:
     @property
     def unfinished(self) -> int:
         """How many settlements have failed so far. Their messages still take room."""
-        return self._repeated + len(self._refusals)
+        return len(self._again) + len(self._repeated) + len(self._refusals)
 
     # -- collecting ---------------------------------------------------------------------------------------
 
@@ -146,20 +148,30 @@ class Settler:
 
     # -- sending ------------------------------------------------------------------------------------------
 
-    def send(self) -> list[Delivery]:
-        """Start to save all outcomes, and return their messages. A claim that starts now joins their request."""
+    @property
+    def must_wait(self) -> bool:
+        """Whether an outcome follows one of its run that is in flight. If that one failed, this one would overtake."""
+        if not (self._has_runs and self._sent and self._unsent):
+            return False
+        in_flight = {one.group_id for sent in self._sent.values() for one in sent if type(one.outcome) is not Unclaim}
+        return any(one.group_id in in_flight for one in self._unsent.copy())
+
+    def send(self) -> tuple[list[Delivery], list[Future[Any]]]:
+        """Start to save all outcomes. Return the messages of the new ones, and the futures of all.
+
+        A claim that starts now joins their request.
+        """
         self._is_notified = False
         new = [self._unsent.popleft() for _ in range(len(self._unsent))]
-        deliveries, self._repeated, self._again = self._again + new, len(self._again), []
+        deliveries, self._repeated, self._again = self._again + new, self._repeated + self._again, []
         acks = [one for one in deliveries if one.outcome is ACK or is_plain_ack(one.outcome)]
         if acks:
             self._start(acks, partial(self._source.ack_all, messages_of(acks)), has_list=True)
         for delivery in deliveries if len(acks) < len(deliveries) else ():
             if not is_plain_ack(delivery.outcome):
                 self._start_one(delivery)
-        self._awaited = list(self._sent)
-        started, self._started = self._started, []
-        return started + new
+        started, saving, self._started, self._saving = self._started, self._saving, [], []
+        return started + new, saving
 
     def _start_one(self, delivery: Delivery) -> None:
         ack = delivery.outcome
@@ -174,10 +186,12 @@ class Settler:
             future = submit()
         except Exception as error:
             # The handler's outcome has an invalid message or statement, or the transport is closed.
+            self._repeated = [one for one in self._repeated if one not in deliveries]
             for delivery in deliveries:
                 self._on_error(delivery, error)
         else:
             self._sent[future] = deliveries
+            self._saving.append(future)
             future.add_done_callback(partial(self._on_answered, has_list))
 
     def _submit(self, delivery: Delivery) -> Future[Any]:
@@ -193,12 +207,12 @@ class Settler:
                 )
         return outcome.settle(self._source, delivery.message)
 
-    async def sent(self) -> RqfastError | None:
-        """Wait for the results of `send`. If some settlements must be sent again, return why."""
-        while any(future in self._sent for future in self._awaited):
-            self._answered.clear()
-            await self._answered.wait()
-        self._awaited = []
+    def has_answered(self, saving: list[Future[Any]]) -> bool:
+        """Return whether these futures of `send` have had their results."""
+        return self._sent.keys().isdisjoint(saving)
+
+    def take_error(self) -> RqfastError | None:
+        """If some settlements must be sent again, log and return why."""
         error, self._error = self._error, None
         if error is not None and self._again:
             groups = {one.group_id for one in self._again}
@@ -225,10 +239,12 @@ class Settler:
 
     def _on_answered(self, has_list: bool, future: Future[Any]) -> None:
         """Take the result of one settlement, or a list that has None or an error for each."""
-        self._answered.set()
-        if self._repeated:
-            self._notify()  # There may be room again.
+        self._on_answer()
         deliveries = self._sent.pop(future, [])
+        if self._repeated:
+            answered = set(deliveries)
+            self._repeated = [one for one in self._repeated if one not in answered]
+            self._notify()  # There may be room again.
         error = _cancelled() if future.cancelled() else future.exception()
         failures = future.result() if has_list and error is None else repeat(error)
         if type(failures) is list and len(failures) > len(deliveries) > 0:

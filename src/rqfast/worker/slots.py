@@ -38,7 +38,7 @@ class Slots:
         self._held, self._settler = work.held, work.settler
         self._tasks: set[asyncio.Task[None]] = set()
         self._free_since = deque([time.monotonic()] * size)
-        self._busy_since = self._busy_seconds = 0.0
+        self._counted_until = self._slot_seconds = 0.0
         self._next_stuck_log = -math.inf
         self.stopping: asyncio.Event = asyncio.Event()
         runner = HandlerRunner(subscription, work.source, work.settler, self.stopping)
@@ -52,10 +52,7 @@ class Slots:
     def fill(self) -> None:
         """Give held messages to the free slots."""
         while self.count < self._size and (deliveries := self._held.take(self._batch)):
-            now = time.monotonic()
-            if not self.count:
-                self._busy_since = now
-            work = self._work(deliveries, now - self._free_since.popleft())
+            work = self._work(deliveries, self._count_time() - self._free_since.popleft())
             # A task factory might start it at once.
             task = asyncio.Task(work, name=f"rqfast: {self._subscription.name}")
             self._tasks.add(task)
@@ -83,11 +80,9 @@ class Slots:
             self._release(task)
 
     def _release(self, task: asyncio.Task[None]) -> None:
+        self._free_since.append(self._count_time())
         self._tasks.remove(task)
         task.remove_done_callback(self._on_ended)
-        self._free_since.append(now := time.monotonic())
-        if not self.count:
-            self._busy_seconds += now - self._busy_since
         self.work.notify()
 
     def _unfinished(self, task: asyncio.Task[None]) -> list[Delivery]:
@@ -109,11 +104,17 @@ class Slots:
         self._release(task)
         self.fill()
 
-    def take_busy_seconds(self) -> float:
-        """Return for how long any slot was in use since the last call."""
+    def _count_time(self) -> float:
+        """Add up the time of the slots that are in use, and return the monotonic time."""
         now = time.monotonic()
-        seconds = self._busy_seconds + (now - self._busy_since if self.count else 0.0)
-        self._busy_seconds, self._busy_since = 0.0, now
+        self._slot_seconds += self.count * (now - self._counted_until)
+        self._counted_until = now
+        return now
+
+    def take_slot_seconds(self) -> float:
+        """Return for how long the slots were in use since the last call, added up."""
+        self._count_time()
+        seconds, self._slot_seconds = self._slot_seconds, 0.0
         return seconds
 
     # -- handlers that must end ---------------------------------------------------------------------------

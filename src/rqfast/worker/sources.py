@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import logging
-from asyncio import CancelledError, Future, gather
-from collections.abc import Awaitable, Callable, Sequence
+from asyncio import CancelledError, Future, Task, gather
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from copy import copy
 from typing import Any, Protocol
 
 import orjson
 
-from .._core import MAX_LARGE, Claim, Lease
+from .._core import Claim, ClaimFuture, Lease
 from ..backends.base import Query
 from ..errors import RqfastError, SchemaError, StatementError
 from ..group_filter import GroupFilter, prefix_upper_bound
@@ -82,19 +82,20 @@ class MessageSource(Protocol):
         """
         return  # The queue's tables were checked when the transport was opened.
 
-    def claim(self, limit: int, *, waits: bool = True, is_ahead: bool = False) -> Awaitable[list[Any]]:
-        """Claim up to `limit` messages or runs. Await the result at once. The messages of a run follow each other.
+    def claim(self, limit: int, *, waits: bool = True, ahead_of: int = 0) -> ClaimFuture:
+        """Start to claim up to `limit` messages or runs. The messages of a run follow each other.
 
-        The claim shares a request with the settlements of the same loop iteration. If the caller is cancelled, the
-        messages are unclaimed.
+        The claim shares a request with the settlements of the same loop iteration. If it is dropped, the messages are
+        unclaimed.
 
         Args:
             waits: if there are no messages, wait for some, or until `end_wait`.
-            is_ahead: the messages are not needed yet. If they are large, take fewer.
+            ahead_of: if the messages are not needed yet, how many this claim and those in flight ask for. They share
+                one limit on bytes. So if the messages are large, take fewer.
         """
 
     def end_wait(self) -> None:
-        """Let a claim that waits return nothing. If its request is under way, it still gets what that finds."""
+        """Let the claims that wait return nothing. If a request is under way, they still get what that finds."""
 
     def decode(self, message: Any) -> Any:
         """Return the payload, decoded by the transport's decoder. It is a new object each time."""
@@ -230,18 +231,32 @@ class QueueSource(MessageSource):
         self._dead_letter = dead_letter
         self._waiting: list[Claim] = []
 
-    async def claim(self, limit: int, *, waits: bool = True, is_ahead: bool = False) -> list[Lease[Any]]:
-        return await self._claim(limit, self._min_priority, waits, is_ahead)
+    def claim(self, limit: int, *, waits: bool = True, ahead_of: int = 0) -> ClaimFuture:
+        return self._claim(limit, self._min_priority, waits, ahead_of)
 
-    async def _claim(self, limit: int, min_priority: int, waits: bool, is_ahead: bool) -> list[Lease[Any]]:
-        claims = self._claims(limit, min_priority, is_ahead)
-        # A claim of at most MAX_LARGE runs cannot get too many large heads, so it skips that check.
-        is_ahead = is_ahead and not 0 < claims[0].runs <= MAX_LARGE
-        futures = [self._api.claim(claim, waits=waits, is_ahead=is_ahead) for claim in claims]
-        waiting = self._waiting = list(claims) if waits else []
-        if len(waiting) > 1:
-            for future in futures:
-                future.add_done_callback(lambda _: self._end(waiting))
+    def _claim(self, limit: int, min_priority: int, waits: bool, ahead_of: int) -> ClaimFuture:
+        claims = self._claims(limit, min_priority, ahead_of > 0)
+        futures = [self._api.claim(claim, waits=waits, ahead_of=ahead_of) for claim in claims]
+        if waits:
+            self._waiting += claims
+        if self._runs is None:
+            return futures[0]
+        for future in futures if waits and len(futures) > 1 else ():
+            future.add_done_callback(lambda _: self._end(claims.copy()))
+        return self._in_task(self._collect(claims, futures, self._runs), futures)
+
+    def _in_task(self, work: Coroutine[Any, Any, list[Lease[Any]]], started: list[ClaimFuture]) -> ClaimFuture:
+        """Return the future of a coroutine that continues claims. It drops those that the coroutine has left."""
+
+        def finish(_: object) -> None:
+            for future in started:
+                future.drop()
+
+        task = Task(work, name="rqfast: claim")
+        task.add_done_callback(finish)
+        return ClaimFuture(task, self._api.unclaim_soon)
+
+    async def _collect(self, claims: list[Claim], futures: list[ClaimFuture], runs: RunSizes) -> list[Lease[Any]]:
         leases: list[Lease[Any]] = []
         failure = None
         try:
@@ -251,15 +266,10 @@ class QueueSource(MessageSource):
                 except RqfastError as error:
                     failure = error
                 else:
-                    if self._runs is not None:
-                        self._runs.learn(claim, found)
+                    runs.learn(claim, found)
         except CancelledError:
             self._api.unclaim_soon(leases)
-            for future in futures:
-                future.drop()
             raise
-        finally:
-            self._waiting = []
         if failure is not None and not leases:
             raise failure
         return leases

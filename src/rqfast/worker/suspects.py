@@ -71,10 +71,6 @@ class Quarantine:
         member.work.settler.unclaim([one for one, owner in self._line.items() if owner is member])
         self.notify()
 
-    def waits_for(self, settled: list[Delivery]) -> bool:
-        """Return whether the next suspect waits for one of these settlements."""
-        return self._current is not None and self._current in settled
-
     def notify(self) -> None:
         """Continue, because a claim loop has had an answer."""
         self._changed.set()

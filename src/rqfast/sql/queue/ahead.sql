@@ -3,11 +3,11 @@
 --
 -- These statements run between the stamping of the groups and claim_heads (claim.sql).
 --
--- parameters: size, visibility
+-- parameters: size, visibility, large
 
 -- fragment: surplus
 -- short: head_seq=h
--- The groups just stamped whose head is larger than :size, as id, without the oldest MAX_LARGE of them. {x} is the
+-- The groups just stamped whose head is larger than :size, as id, without the oldest :large of them. {x} is the
 -- LIMIT, and -1 means all.
 SELECT (
     SELECT group_id FROM {messages}  -- A join here could scan the table.
@@ -15,7 +15,7 @@ SELECT (
         AND (lock_expiry<{t}) IS NOT 0  -- An earlier claim of this request may have used the same stamp.
 ) AS id
 FROM {served} WHERE {just_stamped} AND id IS NOT NULL
-ORDER BY head_seq LIMIT {x} OFFSET {MAX_LARGE}
+ORDER BY head_seq LIMIT {x} OFFSET :large+0
 
 -- name: claim_surplus_refund
 -- Like limit_refund. A queue without rates reads nothing here.
