@@ -19,6 +19,10 @@ FIGURES: dict[str, tuple[str, Callable[[Cost], float | None]]] = {
     "client CPU": ("µs", lambda cost: cost.each(cost.cpu, 1e6)),
     "median of a call": ("ms", lambda cost: quantile(cost.latencies, 0.5) * 1e3),
     "99th percentile of a call": ("ms", lambda cost: quantile(cost.latencies, 0.99) * 1e3),
+    "median delay": ("ms", lambda cost: quantile(cost.latencies, 0.5) * 1e3),
+    "99th percentile of the delay": ("ms", lambda cost: quantile(cost.latencies, 0.99) * 1e3),
+    "rate of the import": (PER_SECOND, lambda cost: cost.imported and cost.imported / cost.seconds),
+    "cores of the server": ("cores", lambda cost: cost.server_cpu and cost.server_cpu / cost.seconds),
 }
 
 Sides = dict[str, Callable[[], Cost]]
@@ -87,8 +91,8 @@ class Comparison:
         """Add a row if the figure was measured for both sides."""
         values = self.values(ours, figure), self.values(theirs, figure)
         if all(values):
-            is_cost = figure != "rate"
-            what = f"{what}: {figure}" if is_cost else what
+            is_cost = FIGURES[figure][0] != PER_SECOND
+            what = what if figure == "rate" else f"{what}: {figure}"
             row = Row(group, self._server.name, what, against, FIGURES[figure][0], *values, goal, is_cost)
             self._report.add(row)
 

@@ -62,6 +62,7 @@ class Program:
             result = json.loads(process.communicate("\n")[0])
         assert Path(result["package"]).parents[1] == source, f"the program imported {result['package']}"
         cost.seconds, cost.cpu, cost.latencies = result["seconds"], result["cpu"], result["latencies"]
+        cost.imported = result["imported"]
         if self.function.__name__.startswith("publish"):
             check_published(server, None, work)
         else:

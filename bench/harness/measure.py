@@ -16,6 +16,7 @@ class Cost:
     """The totals of one round. What was not measured is None.
 
     `how` names the chosen setting, such as the number of callers. `latencies` are those of some calls, in seconds.
+    `imported` counts the rows of an import that ran meanwhile.
     """
 
     messages: int
@@ -26,6 +27,7 @@ class Cost:
     requests: int | None = None
     how: str = ""
     latencies: list[float] = field(default_factory=list)
+    imported: int | None = None
 
     @property
     def rate(self) -> float:

@@ -1,4 +1,4 @@
-"""Producers whose speed depends on the round trip to the node."""
+"""Producers and workers whose speed depends on the round trip to the node."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import rqfast
 
 from .job import PREFIX, TEXTS, Job
 from .orders import orders
+from .workers import CAP
 
 
 def publish_orders(job: Job, size: int, **options: Any) -> None:
@@ -39,3 +40,35 @@ async def publish_at_random(job: Job, rate: float) -> None:
                     due += dice.expovariate(rate)
                     await asyncio.sleep(due - time.perf_counter())
                     tasks.create_task(publish(*row))
+
+
+def consume_backlog(job: Job, seconds: float, is_plain: bool) -> None:
+    """Run the README's worker with handlers that take about this long. The time begins with the first call."""
+    job.fill()
+    worker, dice, times = rqfast.Worker(job.url), random.Random(0), []
+
+    def duration() -> float:
+        if not times:
+            times.append(time.perf_counter())
+        return seconds and seconds * dice.uniform(0.5, 1.5)
+
+    def note(order: dict[str, Any], ctx: rqfast.Context) -> None:
+        job.done.append((ctx.group, order["number"]))
+        if len(job.done) == job.messages:
+            times.append(time.perf_counter())
+            worker.stop()
+
+    def ship_plainly(order: dict[str, Any], ctx: rqfast.Context) -> None:
+        if pause := duration():
+            time.sleep(pause)
+        note(order, ctx)
+
+    async def ship(order: dict[str, Any], ctx: rqfast.Context) -> None:
+        if pause := duration():
+            await asyncio.sleep(pause)
+        note(order, ctx)
+
+    worker.subscriber(prefix=PREFIX, **CAP)(ship_plainly if is_plain else ship)
+    with job.timed():
+        worker.run()
+    job.seconds = times[-1] - times[0]

@@ -24,6 +24,7 @@ class Job:
         done: the group and number of each handled message, in the order of handling.
         latencies: the seconds of each call, if the program records them.
         cpu: the processor time of the timed block. None if other processes did the work.
+        imported: the rows that an import next to the program has published meanwhile.
     """
 
     def __init__(self, url: str, messages: int, groups: int, size: int) -> None:
@@ -32,6 +33,7 @@ class Job:
         self.latencies: list[float] = []
         self.seconds = 0.0
         self.cpu: float | None = None
+        self.imported: int | None = None
         # rqlite may compress a request, so equal texts would make large events look cheap.
         source = random.Random(0)
         self._texts = [base64.b64encode(source.randbytes(size)).decode()[:size] for _ in range(min(TEXTS, messages))]
@@ -57,5 +59,5 @@ class Job:
 
     def report(self) -> None:
         """Send the results to the parent."""
-        results = {name: getattr(self, name) for name in ("seconds", "cpu", "done", "latencies")}
+        results = {name: getattr(self, name) for name in ("seconds", "cpu", "done", "latencies", "imported")}
         sys.stdout.write(json.dumps(results | {"package": rqfast.__file__}))

@@ -1,0 +1,69 @@
+"""A queue in use. Messages arrive at random from one process, while a worker with default options runs in another."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import multiprocessing
+import random
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import rqfast
+
+from .job import PREFIX, Job
+from .workers import CAP
+
+# How long the other processes have to start and to reach their pace, in seconds.
+WARM_UP = 2.0
+
+
+def _produce(job: Job, rate: float, start: float) -> None:
+    """Publish each message with its planned time, so that a producer that falls behind hides nothing."""
+    dice, due = random.Random(0), start
+    with rqfast.connect(job.url) as queue:
+        for group, event in job.rows():
+            due += dice.expovariate(rate)
+            time.sleep(max(0.0, due - time.time()))
+            queue.publish_soon(group, event | {"planned": due})
+
+
+def _import(url: str, count: Any) -> None:
+    """Publish until the process is killed, to groups that the worker does not serve."""
+
+    def rows() -> Iterator[tuple[str, dict[str, int]]]:
+        for n in itertools.count():
+            count.value = n
+            yield f"archive-{n % 10_000}", {"number": n}
+
+    with rqfast.connect(url) as queue:
+        queue.publish_many(rows())
+
+
+async def consume_live(job: Job, rate: float, has_import: bool = False) -> None:
+    """Record the delay from `publish_soon` to the handler, for `rate` messages a second."""
+    worker, context = rqfast.Worker(job.url), multiprocessing.get_context("spawn")
+
+    @worker.subscriber(prefix=PREFIX, **CAP)
+    async def ship(order: dict[str, Any], ctx: rqfast.Context) -> None:
+        job.latencies.append(time.time() - order["planned"])
+        job.done.append((ctx.group, order["number"]))
+        if len(job.done) == job.messages:
+            worker.stop()
+
+    serving = asyncio.create_task(worker.serve())
+    await worker.started()
+    imported, start = context.RawValue("q", 0), time.time() + WARM_UP
+    producer = context.Process(target=_produce, args=(job, rate, start), daemon=True)
+    importer = context.Process(target=_import, args=(job.url, imported), daemon=True)
+    for process in (producer, importer) if has_import else (producer,):
+        process.start()
+    await asyncio.sleep(start - time.time())
+    with job.timed():
+        before = imported.value
+        await serving
+    if has_import:
+        job.imported = imported.value - before
+        importer.kill()
+    producer.join()
