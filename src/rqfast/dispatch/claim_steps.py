@@ -129,6 +129,8 @@ class ClaimSteps:
         """
         policy = self.policy
         policy.replied(summary.claimable_priority, summary.exhausted_priorities)
+        if summary.has_claimed:
+            policy.pauses.on_claimed()
         for claim in summary.empty_claims:
             has_passed = first_passed < claim.made and not claim.may_overtake
             # A timer may publish a message, or remove an expired one that hides others.

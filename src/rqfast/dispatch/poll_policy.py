@@ -7,20 +7,45 @@ delay between polls.
 from __future__ import annotations
 
 import math
+import time
 
 from .._core import Claim
 
 FIRST_PAUSE = 0.01
+# After a message, the longest pause is this part of `max_poll`, but no less than `RECENT_PAUSE` seconds.
+RECENT_FRACTION, RECENT_PAUSE = 0.1, 0.05
+# It grows with the time since that message, and is `max_poll` again after this many seconds.
+QUIET_SECONDS = 60.0
+
+
+class PollPauses:
+    """The pauses between polls that find nothing. They double, but stay short while messages have come recently."""
+
+    def __init__(self, max_poll: float) -> None:
+        self._max_poll = max_poll
+        self._pause = FIRST_PAUSE
+        self._claimed_at = -math.inf
+
+    def restart(self) -> None:
+        self._pause = FIRST_PAUSE
+
+    def on_claimed(self) -> None:
+        """Note that this client got a message. Those of others do not count, or a whole fleet would poll quickly."""
+        self._claimed_at = time.monotonic()
+
+    def next(self) -> float:
+        fraction = max(RECENT_FRACTION, (time.monotonic() - self._claimed_at) / QUIET_SECONDS)
+        pause, self._pause = self._pause, min(self._pause * 2, self._max_poll)
+        return min(pause, self._max_poll, max(RECENT_PAUSE, fraction * self._max_poll))
 
 
 class PollPolicy:
     """The polling state of a transport."""
 
     def __init__(self, max_poll: float) -> None:
-        self.max_poll = max_poll
+        self.pauses: PollPauses = PollPauses(max_poll)
         self._claimable_priority = -1
         self._marked_priority = -1
-        self._pause = FIRST_PAUSE
         self._next_ready: float | None = None
         self._last_cleanup = -math.inf
 
@@ -35,7 +60,7 @@ class PollPolicy:
         if exhausted_priorities:
             self._claimable_priority = min(self._claimable_priority, min(exhausted_priorities) - 1)
         else:
-            self._pause = FIRST_PAUSE
+            self.pauses.restart()
 
     def may_find_more(self, claim: Claim) -> bool:
         """Return True if a claim found nothing, but should poll again before it says so.
@@ -51,18 +76,16 @@ class PollPolicy:
         """Learn from a poll. `next_ready` is when the next blocked group becomes ready, or a timer is due."""
         self._next_ready = next_ready or None
         if work:
-            self._pause = FIRST_PAUSE
+            self.pauses.restart()
 
     def stirred(self) -> None:
         """Poll soon, after a publish or settlement here."""
-        self._pause = FIRST_PAUSE
+        self.pauses.restart()
 
     def rest(self, now: float) -> float:
-        """Return the delay before the next poll. It doubles each time, up to the next ready group."""
-        pause, self._pause = self._pause, min(self._pause * 2, self.max_poll)
-        if self._next_ready is not None:
-            pause = min(pause, max(self._next_ready - now, 0.0) + 0.001)
-        return min(pause, self.max_poll)
+        """Return the delay before the next poll. It ends when the next group is ready."""
+        pause = self.pauses.next()
+        return pause if self._next_ready is None else min(pause, max(self._next_ready - now, 0.0) + 0.001)
 
     def cleanup_due(self, exhausted_priorities: list[int], monotonic: float) -> int | None:
         """Return the min_priority for the next cleanup, at most once a second."""

@@ -10,14 +10,12 @@ from typing import Any
 
 import orjson
 
+from ..dispatch.poll_policy import PollPauses
 from ..group_filter import GroupFilter, prefix_upper_bound
 from .statements import InboxStatements, Search
 
 # After how many claims the search changes its direction.
 CLAIMS_PER_DIRECTION = 16
-
-# The first interval between two polls, in seconds.
-MIN_INTERVAL = 0.01
 
 # How many times the timer remembers at which rows become due. Other rows are found within the maximum interval.
 MAX_DUE_TIMES = 10_000
@@ -158,14 +156,13 @@ class PollTimer:
 
     def __init__(self, now: Callable[[], float], max_interval: float) -> None:
         self._now = now
-        self._max_interval = max_interval
-        self._interval = MIN_INTERVAL
+        self.pauses: PollPauses = PollPauses(max_interval)
         self._due_times: list[float] = []
         self._changed = asyncio.Event()
 
     def poll_now(self) -> None:
         """End the wait, and use the shortest interval again."""
-        self._interval = MIN_INTERVAL
+        self.pauses.restart()
         self._changed.set()
 
     def poll_once(self) -> None:
@@ -183,8 +180,7 @@ class PollTimer:
 
     async def wait(self) -> None:
         """Wait until the next poll."""
-        interval, self._interval = self._interval, min(self._interval * 2, self._max_interval)
-        now = self._now()
+        interval, now = self.pauses.next(), self._now()
         while self._due_times and self._due_times[0] <= now:
             heapq.heappop(self._due_times)
         if self._due_times:

@@ -455,6 +455,7 @@ class InboxSource(MessageSource):
         self._may_have_more = len(rows) >= sum(claim.limit for claim in claims)
         if rows:
             self._cursor.advance(rows[-1].group)
+            self._timer.pauses.on_claimed()
         # All rows have the same lease. It may have expired if the reply was lost and the request repeated.
         valid = rows if rows and rows[0].remaining() else []
         start = 0
