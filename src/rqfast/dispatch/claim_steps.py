@@ -77,8 +77,8 @@ class ClaimSteps:
 
     def first(self, claim: Claim, is_request_due: bool = False) -> Next:
         """Return the first step. A claim polls first unless it will probably find a message, or costs no request."""
-        # What a reply says about work is not true for certain groups.
-        is_likely = claim.group_filter is None and self.policy.claims_at_once(claim.min_priority)
+        # A worker only claims ahead if it has a backlog. What a reply says about work is not true for certain groups.
+        is_likely = claim.ahead_of or (claim.group_filter is None and self.policy.claims_at_once(claim.min_priority))
         return Next.SEND if claim.ack is not None or is_likely or is_request_due else Next.POLL
 
     def poll(self, claims: list[Claim]) -> Job[set[ClaimFilter]]:

@@ -114,7 +114,7 @@ class Consumer:
                 admitted = await self._admit(await self._route(claimed)) if claimed else []
             finally:
                 self._is_admitting = False
-            await self._call(admitted)
+            self._call(admitted)
             self._settle()
 
     async def _claim(self) -> list[Delivery]:
@@ -148,26 +148,19 @@ class Consumer:
             self.settler.unclaim(one for one in own if one not in kept)
         return admitted
 
-    async def _call(self, admitted: list[Delivery]) -> None:
+    def _call(self, admitted: list[Delivery]) -> None:
         """Give messages to the slots. Those that find no free slot are held."""
         self.work.is_claiming = self._pipeline.asked > 0
-        if not admitted:
-            return
-        self.held.add(admitted)
-        self.slots.fill()
-        if self._room.seconds_for(self._in_work) < self._room.linger:
-            # A request costs more than waiting for these handlers.
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self._room.linger):
-                    while self.slots.count:
-                        self._progress.clear()
-                        await self._progress.wait()
+        if admitted:
+            self.held.add(admitted)
+            self.slots.fill()
+            self._pipeline.linger(self._room.seconds_for(self._in_work), self._room.linger)
 
     def _settle(self) -> None:
         """Start to save all outcomes, and to claim as many messages as there is room for. Do not wait for the reply."""
         self._progress.set()
         self._quarantine.notify()
-        if not self._has_news or self.settler.must_wait or not self._pipeline.may_send():
+        if not self._has_news or self.settler.must_wait or not self._pipeline.may_send(self.slots.count > 0):
             return
         self._has_news = False
         settled, saving = self.settler.send()
@@ -178,6 +171,8 @@ class Consumer:
             ahead_of = wanted.size + self._pipeline.asked if wanted.is_ahead else 0
             claim = self.source.claim(wanted.size, waits=waits, ahead_of=ahead_of)
             self.work.is_claiming = True
+            if self._room.has_more:
+                self.notify()
         elif self.work.is_paused:
             self._end_look(look)
         if claim is not None or saving:
@@ -282,6 +277,8 @@ class Consumer:
             self._has_news = True
             self._changed.set()
             self.source.end_wait()
+        elif not self.slots.count:
+            self._changed.set()  # The next request may be waiting for the handlers.
 
     def look(self) -> asyncio.Future[None]:
         """Claim once without waiting. The future is done when the database has answered."""

@@ -18,7 +18,7 @@ from .room import Wanted
 from .settlement import Settler
 
 # This many requests leave in one round trip. More would cost the database more, and keep the slots no busier.
-REQUESTS_A_TRIP = 4
+REQUESTS_A_TRIP = 5
 # The least time between two requests in flight, in seconds. If the reply comes sooner, one larger request is faster.
 MIN_GAP = 0.01
 # The round trip is the shortest of this many. A longer one says more about a stall than about the distance.
@@ -59,35 +59,48 @@ class Pipeline:
         self._wake = wake
         self._loop = asyncio.get_running_loop()
         self._requests: list[Request] = []
-        self._trips = deque([0.0], maxlen=TRIPS_COMPARED)
+        self._trips = deque[float](maxlen=TRIPS_COMPARED)
         self._backoff = OutageBackoff()
         self._has_failed = False
         self._retry_at = -math.inf
+        self._linger_until: float | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._checking: asyncio.TimerHandle | None = None
 
     @property
     def trip(self) -> float:
         """The seconds from sending settlements to their reply."""
-        return min(self._trips)
+        return min(self._trips) if len(self._trips) > 1 else 0.0
 
     @property
     def asked(self) -> int:
         """How many messages the claims in flight may bring."""
         return sum([one.wanted.size for one in self._requests if one.claim is not None])
 
-    def may_send(self) -> bool:
+    @property
+    def _gap(self) -> float:
+        return self.trip / REQUESTS_A_TRIP
+
+    def linger(self, seconds: float, at_least: float) -> None:
+        """Let the next request wait for handlers that need `seconds`, if another request would cost more than that."""
+        longest = max(at_least, self._gap)
+        if seconds < longest and self._linger_until is None:
+            self._linger_until = time.monotonic() + longest
+
+    def may_send(self, has_handlers: bool) -> bool:
         """Return whether the next request may leave. If that is only a matter of time, call `wake` then."""
-        if len(self._requests) > (0 if self._has_failed else REQUESTS_A_TRIP):
+        if len(self._requests) >= (1 if self._has_failed else REQUESTS_A_TRIP + 1):
             return False
-        due = self._retry_at
-        if self._requests:
-            due = self._requests[-1].sent_at + max(MIN_GAP, self.trip / REQUESTS_A_TRIP)
+        due = self._requests[-1].sent_at + max(MIN_GAP, self._gap) if self._requests else self._retry_at
+        if has_handlers and self._linger_until is not None:
+            due = max(due, self._linger_until)
         # Some loops round their timers to a millisecond.
         pause = due - time.monotonic()
         if self._timer is not None:
             self._timer.cancel()
         self._timer = self._loop.call_later(pause, self._wake) if pause > 0.001 else None
+        if self._timer is None:
+            self._linger_until = None
         return self._timer is None
 
     def add(self, request: Request) -> None:

@@ -27,7 +27,9 @@ SHRINK = 0.75
 # Then it grows by at least this many messages each time that the worker has claimed its whole share.
 MIN_GROWTH = 32
 # Until then, it grows by this many for each message.
-FIRST_GROWTH = 3
+FIRST_GROWTH = 7
+# A large room is claimed in this many portions, so that database, network and handlers all have one to work on.
+PORTIONS, MIN_PORTION = 4, 64
 # The pace is an average over about this many seconds of work, and `SLOW_TRIPS` round trips.
 PACE_SECONDS = 0.1
 # Nothing is claimed ahead if the limits were not read within this many seconds.
@@ -42,7 +44,6 @@ RUN_BATCH_LINGER = 0.016
 MAX_WAIT_FRACTION = 1 / 3
 # The free places then stay empty for a multiple of `visibility`. It is random, so that not all are filled at once.
 MIN_EMPTY, MAX_EMPTY = 1.0, 4.0
-
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
@@ -66,6 +67,7 @@ class Room:
         max_wait: how long a message may wait for a slot, in seconds.
         linger: how long a request may wait for the handlers, in seconds.
         needs_limits: whether messages are held, or would be.
+        has_more: whether the last result of `wanted` was only a portion, so that another claim should follow.
     """
 
     def __init__(self, subscription: Subscription, concurrency: int) -> None:
@@ -74,6 +76,7 @@ class Room:
         self.max_wait: float = 2 * HORIZON
         self.linger: float = RUN_BATCH_LINGER if subscription.run and subscription.batch else LINGER
         self.needs_limits: bool = False
+        self.has_more: bool = False
         self._base = self.slots * self._batch
         self._calls = self._seconds = 0.0
         self._has_one_group = False
@@ -175,14 +178,16 @@ class AdaptiveRoom(Room):
 
     def _free(self, taken: int, calls: int, trip: float) -> int:
         # Only a request with new outcomes claims ahead. Otherwise the handlers or the messages may have changed.
-        if not calls:
+        if not (calls or self.has_more):
             return self._base - taken
         call = max(self.seconds_for(self._batch), 1e-9)
         reach = max(HORIZON, min(call + trip + HORIZON, SLOW_TRIPS * trip))
         largest = min(self._base * reach / call, self._max_messages, AHEAD_BYTES / self._mean_bytes)
         self.max_wait, self.needs_limits = reach + HORIZON, largest >= self._base + 1
         self._room = max(self._base, int(min(largest, self._share, self._under_limits())))
-        return self._room - taken
+        portion = max(self._base, MIN_PORTION, math.ceil(self._room / PORTIONS))
+        self.has_more = self._room - taken > portion
+        return min(self._room - taken, portion)
 
     def _is_ahead(self, size: int, taken: int) -> bool:
         return size > max(0, self._base - taken)
