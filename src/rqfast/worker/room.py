@@ -45,6 +45,7 @@ MAX_WAIT_FRACTION = 1 / 3
 # The free places then stay empty for a multiple of `visibility`. It is random, so that not all are filled at once.
 MIN_EMPTY, MAX_EMPTY = 1.0, 4.0
 
+
 @dataclass(frozen=True, slots=True)
 class Wanted:
     """The size of a claim.

@@ -112,6 +112,8 @@ class RqliteBackend(Backend):
         return self._client.leaders.unavailable(reason)
 
     def resolve(self, batch: Batch, reply: Reply) -> ReplySummary:
+        if reply.base is not None and (rows := batch.new_rows):
+            self._window.link.on_stored(reply.base, rows, time.monotonic())
         summary = batch.resolve(reply, self._clock.now(), self._options.decoder, self._clock.now)
         self._clock.saw(summary.t)
         return summary

@@ -21,6 +21,8 @@ FIRST_RATE = 25e6
 FIRST_BYTES = 750_000
 # How many large requests get their own connections after a shared one has failed.
 PIPELINING_BAN = 128
+# A queue counts as shared for this many seconds after another client has published a few messages.
+SHARED_SECONDS = 10.0
 # The weight of a new measurement.
 WEIGHT = 0.25
 # A request behind others counts less. Otherwise a busy node would look far away, and get even more requests.
@@ -65,6 +67,9 @@ class Link:
         self._gap = 1 / (MAX_IN_FLIGHT - 1)
         self._no_pipelining = Ban(PIPELINING_BAN)
         self._no_side_by_side = Ban(2)
+        self._last_seq = math.inf
+        self._shared_until = -math.inf
+        self._is_shared = False
 
     def gap(self, is_costly: bool) -> float:
         """Return the seconds between two requests. A burst must not use up the window, nor jitter reorder them."""
@@ -73,6 +78,9 @@ class Link:
     def has_room(self, bodies: list[int]) -> bool:
         """Return whether another request is useful behind those with these sizes."""
         if not self._is_measured and sum(bodies) > FIRST_BYTES:
+            return False
+        # Each small request of the other clients would wait for all large ones in the node.
+        if self._is_shared and (large := sum(body for body in bodies if body > LARGE)) and self._is_enough(large):
             return False
         if len(bodies) < 2:
             return True
@@ -115,6 +123,14 @@ class Link:
             self._no_pipelining.count()
             self._no_side_by_side.count()
         self._gap = max(1 / (MAX_IN_FLIGHT - 1), 0.98 * self._gap)
+
+    def on_stored(self, base: int, rows: int, now: float) -> None:
+        """Learn from messages that follow the seq `base`. The seqs that they skip are those of other clients."""
+        others, self._last_seq = base - self._last_seq, base + rows
+        # Another import is no reason to slow down.
+        if 0 < others <= rows / 4:
+            self._shared_until = now + SHARED_SECONDS
+        self._is_shared = now < self._shared_until
 
     def on_overtaken(self, body: int) -> None:
         """Note that the next request has arrived before one of this size."""
