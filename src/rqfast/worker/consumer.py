@@ -165,9 +165,9 @@ class Consumer:
         self._has_news = False
         settled, saving = self.settler.send()
         wanted, claim, look = self._wanted(settled), None, self._look
+        # This only waits for messages if nothing depends on an answer.
+        waits = not (wanted.is_ahead or look or self._has_news or self._outage.is_down)
         if wanted.size:
-            # This only waits for messages if nothing depends on an answer.
-            waits = not (wanted.is_ahead or look or self._has_news or self._outage.is_down)
             ahead_of = wanted.size + self._pipeline.asked if wanted.is_ahead else 0
             claim = self.source.claim(wanted.size, waits=waits, ahead_of=ahead_of)
             self.work.is_claiming = True
@@ -176,7 +176,7 @@ class Consumer:
         elif self.work.is_paused:
             self._end_look(look)
         if claim is not None or saving:
-            self._pipeline.add(Request(settled, saving, wanted, claim, look))
+            self._pipeline.add(Request(settled, saving, wanted, claim, waits, look))
 
     # -- claiming -----------------------------------------------------------------------------------------
 
@@ -209,11 +209,14 @@ class Consumer:
             except (Unavailable, OutcomeUnknown, SchemaError, StatementError) as failure:
                 self._outage.log_failure(error := failure)
             else:
-                self._outage.log_recovery()
                 self._room.on_claimed(request.wanted, claimed, request.settled)
                 self._deep_groups.on_claimed(claimed, request.settled, self.settler.seconds)
                 self._end_look(request.look)
-        self._check(self.settler.take_error() or error)
+        # A wait that has ended without a message says nothing about the database.
+        if error or claimed or request.saving or not request.waits:
+            if claim is not None and error is None:
+                self._outage.log_recovery()
+            self._check(self.settler.take_error() or error)
         if request.wanted.size:
             self.notify()
         if request.was_blocked and request.wanted.is_ahead:

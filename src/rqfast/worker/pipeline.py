@@ -34,6 +34,7 @@ class Request:
     Attributes:
         saving: the futures of the settlements.
         claim: None if there was no room, or if it was dropped.
+        waits: whether the claim waits for messages.
         look: the future of `Consumer.look` that it answers.
         was_blocked: whether a handler has kept the loop from reading its reply.
     """
@@ -42,6 +43,7 @@ class Request:
     saving: list[asyncio.Future[Any]]
     wanted: Wanted
     claim: ClaimFuture | None
+    waits: bool
     look: asyncio.Future[None] | None
     sent_at: float = field(default_factory=lambda: time.monotonic())
     was_blocked: bool = False
