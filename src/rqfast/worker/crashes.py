@@ -67,17 +67,25 @@ class CrashCounter:
         if not starting:
             return
         # Otherwise a crash would also count for the messages that have just left the slots.
-        for earlier in [one for one in self._started if one.outcome is not None]:
-            await self._settler.wait(earlier)
+        earlier = [one for one in self._started if one.outcome is not None]
+        await self._settler.wait_sent(earlier)
         self._started = [one for one in self._started if one.state is not State.FINISHED] + starting
         for one in starting:
             one.state = State.STARTING
         backoff = OutageBackoff()
         while True:
-            try:
-                return await self._source.save_starts([(one.message, one.crashes) for one in starting])
-            except RqfastError as error:
-                log.warning("%s: could not save the start of %s: %s", self._subscription.name, starting[0], error)
-                if not isinstance(error, OUTAGES):
-                    return None
+            is_over = await self._try_to_save(starting)
+            for one in earlier:
+                await self._settler.wait(one)  # An outage may have held it back.
+            if is_over:
+                return
             await backoff.wait()
+
+    async def _try_to_save(self, starting: list[Delivery]) -> bool:
+        """Return False after an outage."""
+        try:
+            await self._source.save_starts([(one.message, one.crashes) for one in starting])
+        except RqfastError as error:
+            log.warning("%s: could not save the start of %s: %s", self._subscription.name, starting[0], error)
+            return not isinstance(error, OUTAGES)
+        return True

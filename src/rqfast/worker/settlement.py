@@ -54,6 +54,7 @@ class Settler:
         on_fatal: Callable[[BaseException], None],
     ) -> None:
         self._name = subscription.name
+        self._is_inbox = subscription.inbox is not None
         self._has_runs = subscription.run is not None
         self._source = source
         self._visibility = visibility
@@ -69,6 +70,7 @@ class Settler:
         self._again: list[Delivery] = []
         self._sent: dict[Future[Any], list[Delivery]] = {}
         self._saving: list[Future[Any]] = []
+        self._sending = asyncio.Event()
         self._refusals: set[asyncio.Task[None]] = set()
         self._waiters: dict[Delivery, asyncio.Event] = {}
         self._error: RqfastError | None = None
@@ -146,6 +148,18 @@ class Settler:
             await self._waiters.setdefault(delivery, asyncio.Event()).wait()
         return delivery.outcome is not None and delivery.outcome.is_final and not delivery.lease_lost
 
+    async def wait_sent(self, deliveries: list[Delivery]) -> None:
+        """Wait until a call that starts now takes effect after the outcomes of these messages.
+
+        The requests of a connection keep their order, so plain acks of the queue need only be on their way.
+        """
+        waiting = [one for one in deliveries if one.state is not State.FINISHED]
+        if self._is_inbox or self.unfinished or not all(is_plain_ack(one.outcome) for one in waiting):
+            for delivery in waiting:
+                await self.wait(delivery)
+        elif waiting and self._unsent:
+            await self._sending.wait()
+
     # -- sending ------------------------------------------------------------------------------------------
 
     @property
@@ -162,6 +176,9 @@ class Settler:
         A claim that starts now joins their request.
         """
         self._is_notified = False
+        # Those who wait for this continue before the request leaves, so their calls join it.
+        self._sending.set()
+        self._sending.clear()
         new = [self._unsent.popleft() for _ in range(len(self._unsent))]
         deliveries, self._repeated, self._again = self._again + new, self._repeated + self._again, []
         acks = [one for one in deliveries if one.outcome is ACK or is_plain_ack(one.outcome)]
