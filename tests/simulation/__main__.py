@@ -29,6 +29,9 @@ def result_of(world):
             one.name: round(max([0, *(began - ready for _, ready, began in rules.waits(world, one))]), 1)
             for one in world.scenario.services
         },
+        "longest_hold": round(
+            max([0, *(one.calls[-1].began - one.claimed for one in world.records.values() if one.calls)]), 2
+        ),
         "trace": hashlib.sha256(repr(calls).encode()).hexdigest(),
     }
 

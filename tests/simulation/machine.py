@@ -95,6 +95,8 @@ class Loop(asyncio.BaseEventLoop):
             asyncio._set_running_loop(self)
             handle._run()
             asyncio._set_running_loop(None)
+            # The scenario's own publishes come from another process, so they wake nobody.
+            notify._waiting = {}
 
     def run_in_executor(self, executor, work, *arguments):
         future = self.create_future()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass, field
+from itertools import accumulate
 from math import inf
 
 HOUR = 3600
@@ -204,10 +205,44 @@ def last_chance_that_hangs():
     return Scenario([exports, clicks], [Job(exports, "export/1", 2 * HOUR), *jobs], kills)
 
 
+def _backlog(seconds, count, reply):
+    service, dice = Service("user/"), random.Random(0)
+    jobs = [Job(service, f"user/{n}", seconds * dice.uniform(0.5, 1.5)) for n in range(count)]
+    return Scenario([service], jobs, reply=reply)
+
+
+def busy_far_away():
+    """Ten slots have work for ten seconds, in calls of 50 ms, with a round trip of 80 ms."""
+    return _backlog(0.05, 2000, 0.08)
+
+
+def slow_far_away():
+    """The same in calls of a second."""
+    return _backlog(1, 100, 0.08)
+
+
+def slow_nearby():
+    """The same in calls of 80 ms, next to the database."""
+    return _backlog(0.08, 1250, 0.002)
+
+
+def slow_replies():
+    """The same in calls of 10 ms, while each reply takes up to 0.4 seconds."""
+    return _backlog(0.01, 10_000, 0.4)
+
+
+def quiet_queue():
+    """About two messages a second arrive from another process."""
+    service, dice = Service("user/"), random.Random(0)
+    times = accumulate((dice.expovariate(2) for _ in range(200)), initial=0)
+    return Scenario([service], [Job(service, f"user/{n}", at=at) for n, at in enumerate(times)])
+
+
 NAMED = {
     one.__name__: one
     for one in (
         late_crash, slow_neighbours, slow_neighbours_far_away, failures_after_a_kill, long_neighbour, polling_neighbour,
-        last_chance_behind_a_video, last_chance_that_hangs,
+        last_chance_behind_a_video, last_chance_that_hangs, busy_far_away, slow_far_away, slow_nearby, slow_replies,
+        quiet_queue,
     )
 }  # fmt: skip

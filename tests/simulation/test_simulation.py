@@ -45,7 +45,7 @@ def test_no_rule_is_broken(seed):
     [
         ("late_crash", 3, 1, 0),
         ("slow_neighbours", 0, 0, 2),
-        ("slow_neighbours_far_away", 0, 0, 35),
+        ("slow_neighbours_far_away", 0, 0, 15),
         ("failures_after_a_kill", 0, 0, 2),
         ("long_neighbour", 3, 1, 0),
         ("polling_neighbour", 7, 1, 0),
@@ -58,6 +58,26 @@ def test_what_a_crash_costs(name, crashes, dead_letters, wait):
     result = play(name)
     assert (result["broken"], result["most_crashes"], result["dead_letters"]) == ({}, crashes, dead_letters)
     assert result["longest_waits"].get("user/", 0) <= wait
+
+
+@pytest.mark.parametrize(
+    ("name", "wait", "hold"),
+    [
+        ("busy_far_away", 12, 0.3),
+        ("slow_far_away", 12, 0.05),
+        ("slow_nearby", 11, 0.01),
+        ("slow_replies", 18, 0.8),
+        ("quiet_queue", 0.1, 0.01),
+    ],
+)
+def test_what_distance_and_polls_cost(name, wait, hold):
+    """A message waits for at most `wait` virtual seconds, and `hold` of them after its claim. Hardly any goes back.
+
+    The simulated database takes one request at a time, as a hub does. So a round trip counts up to twice.
+    """
+    result = play(name)
+    assert result["broken"] == {} and result["claims"][0] <= 1.02
+    assert result["longest_waits"]["user/"] <= wait and result["longest_hold"] <= hold
 
 
 @pytest.mark.parametrize("seed", range(4))

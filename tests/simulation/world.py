@@ -22,10 +22,10 @@ RESTART_SECONDS, RETRY_SECONDS, BURST_PAUSE = 1, 3, 40
 
 TABLES = """
 CREATE TABLE effects(seq INT);
-CREATE TABLE claims(seq INT);
+CREATE TABLE claims(seq INT, at REAL);
 CREATE TABLE ends(seq INT, at REAL);
 CREATE TRIGGER note_claim AFTER UPDATE OF attempts ON messages WHEN NEW.attempts>OLD.attempts
-BEGIN INSERT INTO claims VALUES(NEW.seq); END;
+BEGIN INSERT INTO claims SELECT NEW.seq, t FROM rqfast_state; END;
 CREATE TRIGGER note_end AFTER DELETE ON messages BEGIN INSERT INTO ends SELECT OLD.seq, t FROM rqfast_state; END;
 """
 LEASED = """
@@ -65,6 +65,7 @@ class Record:
     waits: int = 0
     steps: int = 0
     claims: int = 0
+    claimed: float = inf
     ended: float = inf
     reason: str | None = None
 
@@ -122,8 +123,9 @@ class World:
             machine.run_until(machine.now + 5)
         for seq, at in read("SELECT * FROM ends"):
             self.records[seq].ended = at - EPOCH
-        for (seq,) in read("SELECT * FROM claims"):
+        for seq, at in read("SELECT * FROM claims"):
             self.records[seq].claims += 1
+            self.records[seq].claimed = at - EPOCH
         for letter in self._queue.dead_letters(limit=10_000):
             self.records[letter.seq].reason = letter.reason
         self.effects = [self.records[seq] for (seq,) in read("SELECT * FROM effects ORDER BY rowid")]

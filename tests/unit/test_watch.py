@@ -40,6 +40,18 @@ def test_rests_grow_to_max_poll_and_begin_anew_after_activity() -> None:
     assert watch.rest(0.0) == FIRST_PAUSE
 
 
+@pytest.mark.parametrize(
+    ("max_poll", "quiet", "longest"),
+    [(0.5, 1, 0.05), (0.5, 30, 0.25), (0.5, 60, 0.5), (0.5, 600, 0.5), (0.02, 1, 0.02), (5, 1, 0.5), (5, 120, 5)],
+)
+def test_rests_stay_short_after_a_message(monkeypatch, max_poll, quiet, longest) -> None:
+    watch = PollPolicy(max_poll)
+    monkeypatch.setattr("time.monotonic", lambda: -100.0)
+    watch.pauses.on_claimed()
+    monkeypatch.setattr("time.monotonic", lambda: quiet - 100.0)
+    assert max(watch.rest(0.0) for _ in range(20)) == pytest.approx(longest)
+
+
 def test_never_rests_past_the_moment_when_a_group_is_ready() -> None:
     watch = PollPolicy(10.0)
     watch.polled(False, 100.0)
