@@ -75,7 +75,8 @@ class Subscription(OldSubscription):
             or with `batch` in one list, and they are acknowledged together. This is for busy groups. By default, each
             message is claimed alone.
         prefetch: how many more messages, of other groups, are claimed while the handlers run. With 0, a message is only
-            claimed for a free handler. By default, the worker holds what its handlers finish in about 50 ms.
+            claimed for a free handler. By default, the worker holds what its handlers finish in a round trip
+            and 50 ms.
         max_attempts: after how many failed attempts a message goes to `dead_letter`. So does one that is interrupted
             by more crashes than this.
         dead_letter: where such messages go. True means the dead letters of the queue, a str another group, and an
