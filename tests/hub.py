@@ -13,7 +13,7 @@ from typing import Self
 
 from rqfast.backends.base import Backend
 from rqfast.backends.hub.client import read_status
-from rqfast.dispatch.loop_thread import LoopThread
+from rqfast.dispatch.threads.loop_thread import LoopThread
 from rqfast.hub.server import Hub
 from rqfast.transport.connect import make_backend
 from tests.cluster import wait_until

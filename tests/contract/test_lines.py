@@ -73,7 +73,7 @@ def test_a_backlog_in_a_wider_line_moves_to_its_own(q, clock):
 
 def test_a_claim_that_goes_back_unused_does_not_count_for_a_rate(q, clock, monkeypatch):
     # Otherwise the leases go back after 0.1 s, which on a slow machine is before the other claim.
-    monkeypatch.setattr("rqfast.dispatch.holding.MAX_URGENT_WAIT", 600)
+    monkeypatch.setattr("rqfast.dispatch.claims.holding.MAX_URGENT_WAIT", 600)
     view = q.open(clock=clock)
     view.limit("", rate=(8, 100))
     view.publish_many((f"g{n}", n) for n in range(30))

@@ -117,7 +117,7 @@ def test_clients_share_transactions(url: str) -> None:
 @pytest.mark.slow
 def test_a_publish_wakes_a_claim_of_another_process(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     # No regular poll may find the message.
-    monkeypatch.setattr("rqfast.dispatch.poll_policy.FIRST_PAUSE", 60.0)
+    monkeypatch.setattr("rqfast.dispatch.claims.poll_policy.FIRST_PAUSE", 60.0)
 
     async def scenario() -> None:
         options: dict[str, Any] = {"queue": queue_name(), "max_poll": 60.0}

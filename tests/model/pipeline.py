@@ -22,7 +22,7 @@ from unittest.mock import patch
 import aiohttp
 
 import rqfast
-from rqfast.dispatch.outgoing import Wait
+from rqfast.dispatch.producers.outgoing import Wait
 from tests.model.network import EPOCH, FAULTS, HOSTS, PROXIES, Loop, Network
 from tests.model.producers import LOGS, Producers, check
 

@@ -36,7 +36,7 @@ from rqfast._core import (
     merge,
     shortest_program,
 )
-from rqfast.dispatch.timers import DueTimers
+from rqfast.dispatch.claims.timers import DueTimers
 from rqfast.schedules import CATCH_UP, Rule, run_now
 from rqfast.sql import Statements, migrations
 

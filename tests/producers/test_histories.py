@@ -110,9 +110,9 @@ def test_producers_keep_the_rules(site, mode, seed, tmp_path):
 
 # Each takes back a fix, in a file of the package.
 MUTANTS = {
-    "no gap": ("dispatch/publish_soon.py", "stream.check(call)", "stream.lift_all()"),
+    "no gap": ("dispatch/producers/publish_soon.py", "stream.check(call)", "stream.lift_all()"),
     "flush": (
-        "dispatch/publish_soon.py",
+        "dispatch/producers/publish_soon.py",
         "self._threads.stream = self.new_stream()",
         "self._threads.stream = self._nobody",
     ),

@@ -17,7 +17,7 @@ from types import SimpleNamespace
 
 import rqfast
 from rqfast.backends.sqlite.backend import SqliteBackend
-from rqfast.dispatch import notify
+from rqfast.dispatch.claims import notify
 from rqfast.worker import lease_renewal, threads
 
 EPOCH = 1.8e9

@@ -166,7 +166,7 @@ MUTANTS = {
     ),
     "failures are retried at once": ("worker.failures.default_delay", lambda _: 0.0, nothing_spins),
     "claimed messages do not expire": (
-        "dispatch.holding.has_expired",
+        "dispatch.claims.holding.has_expired",
         lambda _: False,
         no_handler_gets_an_expired_message,
     ),

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from rqfast import InvalidMessage, Lease, LeaseLost, connect_async
-from rqfast.dispatch.waiting_claims import WaitingClaims
+from rqfast.dispatch.claims.waiting_claims import WaitingClaims
 
 
 def test_the_loop_goes_on_while_another_program_holds_the_file(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from rqfast import ConfigError, InvalidMessage
-from rqfast.dispatch.timers import DueTimers
+from rqfast.dispatch.claims.timers import DueTimers
 from rqfast.schedules import MAX_RUNS, Rule
 from rqfast.sql import Statements
 

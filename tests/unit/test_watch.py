@@ -2,7 +2,7 @@
 
 import pytest
 
-from rqfast.dispatch.poll_policy import FIRST_PAUSE, PollPolicy
+from rqfast.dispatch.claims.poll_policy import FIRST_PAUSE, PollPolicy
 
 
 def test_looks_first_until_a_reply_left_work() -> None:

@@ -43,16 +43,16 @@ from ..backends.base import Backend, Lane, Query, Rows
 from ..call_future import BatchedFuture, CallFuture, TaskFuture, cancel_tasks
 from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable, Undecided
 from ..options import TransportOptions, default_worker_id
-from . import notify
-from .claim_ahead import ClaimAhead
-from .claim_steps import ClaimSteps, extended, extensions
+from .claims import notify
+from .claims.claim_ahead import ClaimAhead
+from .claims.claim_steps import ClaimSteps, extended, extensions
+from .claims.timers import Timers
+from .claims.waiting_claims import WaitingClaims
 from .combined_results import OnLost, accurate_error, first_failure
 from .deadlines import Deadlines
-from .outgoing import RETRY_DELAY, Outgoing, log_unreported
-from .publish_many import LINGER
-from .publish_soon_async import TaskOutgoing
-from .timers import Timers
-from .waiting_claims import WaitingClaims
+from .producers.outgoing import RETRY_DELAY, Outgoing, log_unreported
+from .producers.publish_many import LINGER
+from .producers.publish_soon_async import TaskOutgoing
 
 EXPIRY_INTERVAL = 0.1
 # uvloop would run a shorter timer at once, again and again.

@@ -30,10 +30,10 @@ from ..options import TransportOptions
 from ..sql import Statements
 from .async_dispatcher import DRAIN_TIMEOUT, Dispatcher
 from .combined_results import OnLost
-from .loop_thread import STOP_TIMEOUT, LoopThread, new_slot
-from .outgoing import Steps
-from .publish_many import LINGER
-from .publish_soon import PublishFuture, ThreadOutgoing
+from .producers.outgoing import Steps
+from .producers.publish_many import LINGER
+from .producers.publish_soon import PublishFuture, ThreadOutgoing
+from .threads.loop_thread import STOP_TIMEOUT, LoopThread, new_slot
 
 R = TypeVar("R")
 

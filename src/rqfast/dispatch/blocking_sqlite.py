@@ -36,16 +36,16 @@ from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable
 from ..options import TransportOptions
 from ..sql import Statements
 from ..sql.user_statements import for_sqlite
-from . import notify
-from .claim_ahead import BlockingClaimAhead
-from .claim_steps import ClaimSteps, FindWork, Next, RunTimers, extended, extensions
+from .claims import notify
+from .claims.claim_ahead import BlockingClaimAhead
+from .claims.claim_steps import ClaimSteps, FindWork, Next, RunTimers, extended, extensions
+from .claims.jobs import run_job
+from .claims.sleeping_claims import SleepingClaims
 from .combined_results import OnLost, accurate_error, first_failure
-from .delivery_thread import DeliveryThread
-from .jobs import run_job
-from .outgoing import RETRY_DELAY, Step, Steps
-from .publish_many import LINGER
-from .publish_soon import PublishFuture, ThreadOutgoing
-from .sleeping_claims import SleepingClaims
+from .producers.outgoing import RETRY_DELAY, Step, Steps
+from .producers.publish_many import LINGER
+from .producers.publish_soon import PublishFuture, ThreadOutgoing
+from .threads.delivery_thread import DeliveryThread
 
 log: logging.Logger = logging.getLogger("rqfast")
 

@@ -9,7 +9,7 @@ from copy import copy
 from .._core import Batch, Batcher
 from ..backends.base import Backend, Lane
 from ..errors import OutcomeUnknown, RqfastError, Unavailable
-from .outgoing import Outgoing
+from .producers.outgoing import Outgoing
 
 # A server's error text is cut to this length.
 MAX_ERROR_TEXT = 200

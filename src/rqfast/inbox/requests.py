@@ -14,7 +14,7 @@ from typing import Any
 import orjson
 
 from .._core import AHEAD_BYTES, ResultReader, Transaction, load_reply
-from ..dispatch.publish_many import MAX_SIZE
+from ..dispatch.producers.publish_many import MAX_SIZE
 from ..errors import LeaseLost
 from .publish import stored_time
 from .row import Row, parse_quoted

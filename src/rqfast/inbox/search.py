@@ -10,7 +10,7 @@ from typing import Any
 
 import orjson
 
-from ..dispatch.poll_policy import PollPauses
+from ..dispatch.claims.poll_policy import PollPauses
 from ..group_filter import GroupFilter, prefix_upper_bound
 from .statements import InboxStatements, Search
 

@@ -10,8 +10,8 @@ from datetime import timedelta
 from typing import Any, Self, TypeVar
 
 from .. import validation
-from ..dispatch import notify
-from ..dispatch.loop_thread import LoopThread
+from ..dispatch.claims import notify
+from ..dispatch.threads.loop_thread import LoopThread
 from ..errors import ConfigError, RqfastError, SchemaError
 from ..inbox.publish import table_key
 from ..inbox.table import Inbox, as_address

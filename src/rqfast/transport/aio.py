@@ -18,9 +18,9 @@ from .._core import EXTEND, Claim, Lease, Settlement, Stream, Transaction
 from ..backends.base import Backend, Query
 from ..call_future import CallFuture, NotedFuture, TaskFuture, marked_as_coroutine_functions, wait_until_done
 from ..dispatch.async_dispatcher import Dispatcher
-from ..dispatch.outgoing import with_notes
-from ..dispatch.publish_many import RowFeed, publish_rows_async, start_rows
-from ..dispatch.publish_soon_async import TaskOutgoing
+from ..dispatch.producers.outgoing import with_notes
+from ..dispatch.producers.publish_many import RowFeed, publish_rows_async, start_rows
+from ..dispatch.producers.publish_soon_async import TaskOutgoing
 from ..errors import LeaseLost, RqfastError, Unavailable
 from ..inbox.publish import PreparedRow
 from ..inbox.table import Address, Inbox

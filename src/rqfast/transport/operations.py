@@ -14,8 +14,8 @@ from typing import Any
 from .. import _core, validation
 from ..backends.base import Query, QueueInfo, Rows
 from ..dispatch.combined_results import accurate_error
-from ..dispatch.outgoing import Outgoing
-from ..dispatch.publish_many import MAX_SIZE, Resume
+from ..dispatch.producers.outgoing import Outgoing
+from ..dispatch.producers.publish_many import MAX_SIZE, Resume
 from ..errors import ConfigError, InvalidMessage, LeaseLost, RqfastError
 from ..group_filter import GroupFilter
 from ..inbox.publish import PreparedRow, prepare_row

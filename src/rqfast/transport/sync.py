@@ -18,9 +18,9 @@ from .._core import Claim, Lease, Operation, ResultSlot, Settlement, Transaction
 from ..backends.base import Query
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
-from ..dispatch.outgoing import with_notes
-from ..dispatch.publish_many import RowFeed, publish_rows
-from ..dispatch.publish_soon import ThreadOutgoing
+from ..dispatch.producers.outgoing import with_notes
+from ..dispatch.producers.publish_many import RowFeed, publish_rows
+from ..dispatch.producers.publish_soon import ThreadOutgoing
 from ..errors import LeaseLost, RqfastError, Unavailable
 from ..inbox.table import Address, Inbox
 from ..messages import (

@@ -10,7 +10,7 @@ import time
 from collections import deque
 from contextlib import suppress
 
-from ..dispatch.holding import MAX_URGENT_WAIT, HoldPolicy, KnownLimits, PassedOver
+from ..dispatch.claims.holding import MAX_URGENT_WAIT, HoldPolicy, KnownLimits, PassedOver
 from ..errors import RqfastError
 from .delivery import Claimed, Delivery
 from .room import Room

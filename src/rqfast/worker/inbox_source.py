@@ -16,7 +16,7 @@ import orjson
 
 from .._core import MAX_LARGE, ClaimFuture
 from ..backends.commit_watch import CommitWatch
-from ..dispatch import notify
+from ..dispatch.claims import notify
 from ..errors import Closed, LeaseLost, RqfastError, Unavailable
 from ..inbox.inspect import prepare_statements
 from ..inbox.publish import stored_time, table_key

@@ -15,7 +15,7 @@ from typing import Any
 
 from .._core import may_expire
 from ..call_future import cancel_tasks
-from ..dispatch.loop_thread import LoopThread
+from ..dispatch.threads.loop_thread import LoopThread
 from ..errors import RqfastError
 from ..transport.aio import AsyncTransport
 from .delivery import Delivery, State, messages_of

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from .._core import AHEAD_BYTES, Lease, event_size
-from ..dispatch.holding import READ_INTERVAL, KnownLimits
+from ..dispatch.claims.holding import READ_INTERVAL, KnownLimits
 from .delivery import Delivery
 from .subscription import Subscription
 

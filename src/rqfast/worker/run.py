@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ..dispatch.async_dispatcher import DRAIN_TIMEOUT
-from ..dispatch.holding import KnownLimits
+from ..dispatch.claims.holding import KnownLimits
 from ..hooks import HookSet
 from ..transport.aio import AsyncTransport
 from ..transport.user_sql import Database

@@ -18,11 +18,11 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from .._core import EXTEND, Claim, Lease, ReplySummary, Settlement, Unfinished, one_per_run
-from ..backends.base import ClaimFilter, Query, WorkFound
-from ..backends.clock import QueueClock
-from ..backends.commit_watch import CommitWatch
-from ..sql import Statements
+from ..._core import EXTEND, Claim, Lease, ReplySummary, Settlement, Unfinished, one_per_run
+from ...backends.base import ClaimFilter, Query, WorkFound
+from ...backends.clock import QueueClock
+from ...backends.commit_watch import CommitWatch
+from ...sql import Statements
 from .jobs import Job
 from .poll_policy import PollPolicy
 from .prefixes import PrefixIndexes

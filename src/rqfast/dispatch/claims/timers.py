@@ -13,17 +13,17 @@ import random
 import time
 from typing import TYPE_CHECKING, Any
 
-from .._core import AdminOperation
-from ..backends.base import Backend, Query, Rows
-from ..backends.clock import QueueClock
-from ..errors import Closed, RqfastError
-from ..schedules import MAX_LATE, Rule
-from ..sql import Statements
+from ..._core import AdminOperation
+from ...backends.base import Backend, Query, Rows
+from ...backends.clock import QueueClock
+from ...errors import Closed, RqfastError
+from ...schedules import MAX_LATE, Rule
+from ...sql import Statements
 from .jobs import Job, run_job_async
 from .time_of_day import TimeOfDay
 
 if TYPE_CHECKING:
-    from .async_dispatcher import Dispatcher
+    from ..async_dispatcher import Dispatcher
 
 log: logging.Logger = logging.getLogger("rqfast")
 

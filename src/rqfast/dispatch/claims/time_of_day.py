@@ -11,12 +11,12 @@ import math
 import time
 from typing import Any
 
-from .._core import AdminOperation
-from ..backends.base import Query, Rows
-from ..backends.clock import QueueClock
-from ..errors import RqfastError
-from ..schedules import Rule
-from ..sql import Statements
+from ..._core import AdminOperation
+from ...backends.base import Query, Rows
+from ...backends.clock import QueueClock
+from ...errors import RqfastError
+from ...schedules import Rule
+from ...sql import Statements
 
 log: logging.Logger = logging.getLogger("rqfast")
 

@@ -13,16 +13,16 @@ from copy import copy
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
 
-from .._core import Claim, Lease, ResultSlot, unclaim
-from ..backends.base import Query
-from ..call_future import cancel_tasks
-from ..errors import Closed, RqfastError
-from ..sql import Statements
+from ..._core import Claim, Lease, ResultSlot, unclaim
+from ...backends.base import Query
+from ...call_future import cancel_tasks
+from ...errors import Closed, RqfastError
+from ...sql import Statements
 from .holding import HoldPolicy, KnownLimits, PassedOver
 
 if TYPE_CHECKING:
-    from .async_dispatcher import Dispatcher
-    from .blocking_sqlite import BlockingSqliteDispatcher
+    from ..async_dispatcher import Dispatcher
+    from ..blocking_sqlite import BlockingSqliteDispatcher
 
 # How often the leases that wait are checked, in seconds.
 CHECK_INTERVAL = 0.1

@@ -6,8 +6,8 @@ import threading
 import time
 from collections.abc import Callable
 
-from ..backends.commit_watch import CHECK_INTERVAL
-from ..backends.locks import Sleepers
+from ...backends.commit_watch import CHECK_INTERVAL
+from ...backends.locks import Sleepers
 
 
 class SleepingClaims:

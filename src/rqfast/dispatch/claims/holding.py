@@ -10,9 +10,9 @@ from typing import Any, TypeVar
 
 import orjson
 
-from .._core import Lease, has_expired
-from ..backends.base import Query, Rows
-from ..sql import Statements
+from ..._core import Lease, has_expired
+from ...backends.base import Query, Rows
+from ...sql import Statements
 
 T = TypeVar("T")
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import time
 
-from .._core import Claim
+from ..._core import Claim
 
 FIRST_PAUSE = 0.01
 # After a message, the longest pause is this part of `max_poll`, but no less than `RECENT_PAUSE` seconds.

@@ -11,8 +11,8 @@ from collections.abc import Callable, Coroutine
 from concurrent import futures
 from typing import Any
 
-from .._core import BlockingResult
-from ..errors import Closed
+from ..._core import BlockingResult
+from ...errors import Closed
 from .greenlets import own_loop
 
 STOP_TIMEOUT = 5.0

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any, TypeAlias, TypeVar
 
-from ..errors import RqfastError
+from ...errors import RqfastError
 
 R = TypeVar("R")
 

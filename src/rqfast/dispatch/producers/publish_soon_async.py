@@ -13,10 +13,10 @@ from copy import copy
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
-from .._core import Operation, Publish, Stream
-from ..call_future import CallFuture
-from ..errors import Closed, LeaseLost, RqfastError
-from ..options import TransportOptions
+from ..._core import Operation, Publish, Stream
+from ...call_future import CallFuture
+from ...errors import Closed, LeaseLost, RqfastError
+from ...options import TransportOptions
 from .outgoing import Outgoing, Step, Steps, Wait, is_waiter
 
 log: logging.Logger = logging.getLogger("rqfast")

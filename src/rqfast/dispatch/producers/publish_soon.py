@@ -14,10 +14,10 @@ from contextlib import closing
 from copy import copy
 from typing import Any
 
-from .._core import DeferredResult, Operation, Publish, Stream
-from ..backends.locks import Sleepers, release_held
-from ..errors import LeaseLost, OutcomeUnknown
-from ..options import TransportOptions
+from ..._core import DeferredResult, Operation, Publish, Stream
+from ...backends.locks import Sleepers, release_held
+from ...errors import LeaseLost, OutcomeUnknown
+from ...options import TransportOptions
 from .child_exit import finish_before_exit
 from .outgoing import Outgoing, Step, is_waiter
 

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 
-from ..backends.locks import NonReentrantLock
-from ..errors import RqfastError
+from ...backends.locks import NonReentrantLock
+from ...errors import RqfastError
 
 
 class DeliveryThread:

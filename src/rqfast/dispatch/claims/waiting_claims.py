@@ -10,16 +10,16 @@ from asyncio import Future
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
-from .._core import Claim, Transaction
-from ..backends.base import Backend, Query
-from ..call_future import cancel_tasks
-from ..errors import Closed, RqfastError
+from ..._core import Claim, Transaction
+from ...backends.base import Backend, Query
+from ...call_future import cancel_tasks
+from ...errors import Closed, RqfastError
 from . import notify
 from .claim_steps import ClaimSteps, FindWork, Next, RunTimers
 from .jobs import run_job_async
 
 if TYPE_CHECKING:
-    from .async_dispatcher import Dispatcher
+    from ..async_dispatcher import Dispatcher
 
 log: logging.Logger = logging.getLogger("rqfast")
 

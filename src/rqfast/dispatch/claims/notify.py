@@ -6,7 +6,7 @@ import contextlib
 import weakref
 from collections.abc import Callable, Hashable
 
-from .._core import Batch
+from ..._core import Batch
 
 # No lock, because a signal handler may publish while its thread runs this.
 _waiting: dict[Hashable, list[weakref.WeakMethod[Callable[[], None]]]] = {}

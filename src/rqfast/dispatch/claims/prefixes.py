@@ -12,11 +12,11 @@ from typing import Any
 
 import orjson
 
-from .._core import Claim, Transaction
-from ..backends.base import Query, Rows
-from ..errors import Closed, RqfastError
-from ..sql import Statements
-from ..sql.objects import NUMBER, numbered
+from ..._core import Claim, Transaction
+from ...backends.base import Query, Rows
+from ...errors import Closed, RqfastError
+from ...sql import Statements
+from ...sql.objects import NUMBER, numbered
 from .jobs import Job
 
 log: logging.Logger = logging.getLogger("rqfast")

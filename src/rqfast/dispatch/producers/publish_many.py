@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol
 
-from .._core import Bookmark, RowStream, Transaction
-from ..backends.base import Query
-from ..errors import InvalidMessage, PublishIncomplete, RqfastError
-from ..text import count
+from ..._core import Bookmark, RowStream, Transaction
+from ...backends.base import Query
+from ...errors import InvalidMessage, PublishIncomplete, RqfastError
+from ...text import count
 from .outgoing import Outgoing, Step, Steps, Wait
 from .publish_soon_async import TaskOutgoing
 

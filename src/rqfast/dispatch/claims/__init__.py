@@ -1,0 +1,1 @@
+"""Claims that wait for a message, and leases that wait for a caller."""
