@@ -11,7 +11,7 @@ from typing import Any
 import orjson
 
 from rqfast import Column, Context, Inbox, Worker, connect_async
-from rqfast.worker.inbox_source import InboxSource
+from rqfast.worker.sources.inbox_source import InboxSource
 
 from ..harness.measure import Cost, measured
 from ..harness.servers import Server

@@ -17,7 +17,7 @@ from rqfast.inbox.publish import stored_time
 from rqfast.inbox.statements import optional_indexes, required_indexes
 from rqfast.inbox.statistics import CHECK_INTERVAL
 from rqfast.testing import Clock
-from rqfast.worker.inbox_source import InboxSource
+from rqfast.worker.sources.inbox_source import InboxSource
 
 from .meter import Meter, Statistics, Work, growth, statistics_of
 

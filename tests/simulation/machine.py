@@ -17,8 +17,14 @@ from types import SimpleNamespace
 
 import rqfast
 from rqfast.backends.sqlite.backend import SqliteBackend
-from rqfast.dispatch.claims import notify
-from rqfast.worker import lease_renewal, threads
+
+try:
+    from rqfast.dispatch.claims import notify
+    from rqfast.worker.call import threads
+    from rqfast.worker.lifecycle import lease_renewal
+except ImportError:  # The tests also play scenarios on 0.2.0, which has no such folders.
+    from rqfast.dispatch import notify
+    from rqfast.worker import lease_renewal, threads
 
 EPOCH = 1.8e9
 # Each callback takes this long, so that a loop that spins still reaches its timers.

@@ -11,7 +11,7 @@ from rqfast import connect_async
 from rqfast.inbox.columns import Column
 from rqfast.inbox.row import Row
 from rqfast.inbox.table import Address, Inbox
-from rqfast.worker.inbox_source import InboxSource
+from rqfast.worker.sources.inbox_source import InboxSource
 from tests.contract.views import Database, queue_name
 
 T = TypeVar("T")

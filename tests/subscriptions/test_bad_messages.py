@@ -9,7 +9,8 @@ from contextlib import suppress
 import pytest
 
 from rqfast import ConfigError, Inbox, Retry, Worker
-from rqfast.worker import attempt, heartbeat
+from rqfast.worker.call import attempt
+from rqfast.worker.lifecycle import heartbeat
 from tests.subscriptions.place import SECONDS, run, serving, until
 from tests.subscriptions.table import DDL, ROLES
 from tests.subscriptions.test_step_constructs import kit

@@ -23,8 +23,8 @@ from rqfast.inbox.row import Row
 from rqfast.inbox.search import CLAIMS_PER_DIRECTION
 from rqfast.inbox.statements import optional_indexes
 from rqfast.inbox.table import Inbox
-from rqfast.worker.inbox_source import InboxSource
 from rqfast.worker.outcomes import Ack, Dead, Drop, Retry, RetryAfter
+from rqfast.worker.sources.inbox_source import InboxSource
 from tests.contract.conftest import BEHIND_HUB, ENGINES, IN_PROCESS
 from tests.contract.views import queue_name
 from tests.subscriptions.table import DDL, Table, nothing, soon, take

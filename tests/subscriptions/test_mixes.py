@@ -160,11 +160,11 @@ async def leave_steps_open(*_):
 # What each mutant replaces, and the rule that must notice it.
 MUTANTS = {
     "an attempt ends before its steps": (
-        "worker.attempt.Attempt._end_steps",
+        "worker.call.attempt.Attempt._end_steps",
         leave_steps_open,
         a_step_that_succeeds_runs_once,
     ),
-    "failures are retried at once": ("worker.failures.default_delay", lambda _: 0.0, nothing_spins),
+    "failures are retried at once": ("worker.settle.failures.default_delay", lambda _: 0.0, nothing_spins),
     "claimed messages do not expire": (
         "dispatch.claims.holding.has_expired",
         lambda _: False,
@@ -259,12 +259,12 @@ def test_runs_that_are_due_during_a_suspect_are_not_claimed_in_a_loop(embedded_p
 # The child processes make these replacements.
 CRASH_MUTANTS = {
     "an interrupted last attempt is final": (
-        "worker.failures.FailurePolicy.attempts_exhausted",
+        "worker.settle.failures.FailurePolicy.attempts_exhausted",
         mix_process.give_up_after_deliveries,
         mix_crash_rules.a_crash_makes_no_other_message_a_dead_letter,
     ),
     "held messages go back with an attempt": (
-        "worker.held.HeldMessages._return",
+        "worker.claim.held.HeldMessages._return",
         mix_process.return_as_failed,
         mix_crash_rules.only_failures_and_crashes_cost_an_attempt,
     ),
@@ -274,7 +274,7 @@ CRASH_MUTANTS = {
         mix_crash_rules.an_outage_fails_no_handler,
     ),
     "a subscription keeps the runs of jobs": (
-        "worker.job_routes.JobRoutes.keep_own",
+        "worker.claim.job_routes.JobRoutes.keep_own",
         mix_process.keep_all,
         mix_crash_rules.each_run_reaches_only_its_job,
     ),

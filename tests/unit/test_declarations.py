@@ -14,7 +14,7 @@ import pytest
 
 import rqfast
 from rqfast import Ack, ConfigError, Context, Dead, Exponential, Retry, Subscription, Worker
-from rqfast.worker.payloads import decoder_of
+from rqfast.worker.payloads.payloads import decoder_of
 
 NOWHERE = "http://127.0.0.1:1"
 

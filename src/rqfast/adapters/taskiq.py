@@ -61,8 +61,8 @@ from ..transport.connect import connect, connect_async
 from ..transport.sync import Transport
 from ..transport.types import ConnectOptions
 from ..transport.user_sql import Database
+from ..worker.lifecycle.schedules import Schedule, store_schedules
 from ..worker.outages import OutageLog
-from ..worker.schedules import Schedule, store_schedules
 
 __all__ = ["RqfastBroker", "RqfastResults", "RqfastSchedules"]
 

@@ -330,7 +330,7 @@ ALTER TABLE {messages} ADD COLUMN crashes INT
 
 -- name: crashed
 -- since: 4.6
--- The same for rows of user tables (worker/inbox_crashes.py).
+-- The same for rows of user tables (worker/sources/inbox_crashes.py).
 CREATE TABLE {crashed}(
     name TEXT PRIMARY KEY,
     failures INT NOT NULL,

@@ -11,8 +11,8 @@ from typing import Any
 
 from ..errors import ConfigError
 from ..hooks import Event, Hooks
+from ..worker.lifecycle.run import WorkerRun
 from ..worker.outcomes import FINAL_OUTCOMES, Counts, as_outcome
-from ..worker.run import WorkerRun
 from ..worker.subscription import Subscription
 
 # How many deliveries an error shows.

@@ -22,9 +22,9 @@ from ..transport.aio import AsyncTransport
 from ..transport.connect import connect_async
 from ..transport.user_sql import Database
 from ..worker.delivery import Delivery
-from ..worker.inbox_source import InboxSource
+from ..worker.lifecycle.run import WorkerRun
 from ..worker.outcomes import Counts
-from ..worker.run import WorkerRun
+from ..worker.sources.inbox_source import InboxSource
 from ..worker.worker import Worker
 from .clock import Clock, next_due
 from .record import Deliveries, DeliveryLog

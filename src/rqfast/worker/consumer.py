@@ -14,22 +14,22 @@ from operator import attrgetter
 from ..dispatch.claims.holding import KnownLimits
 from ..errors import OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
 from ..hooks import HookSet
-from .crashes import CrashCounter
-from .deep_groups import DeepGroups
+from .call.slots import Slots
+from .call.threads import DaemonThreadPool
+from .claim.crashes import CrashCounter
+from .claim.deep_groups import DeepGroups
+from .claim.held import HeldMessages
+from .claim.job_routes import JobRoutes, has_scheduled
+from .claim.pipeline import Pipeline, Request
+from .claim.room import Room, Wanted, make_room
+from .claim.suspects import Quarantine
 from .delivery import Claimed, Delivery
-from .held import HeldMessages
-from .hook_events import EventEmitter
-from .job_routes import JobRoutes, has_scheduled
 from .outages import OUTAGES, OutageLog
 from .outcomes import Counts
-from .pipeline import Pipeline, Request
-from .room import Room, Wanted, make_room
-from .settlement import Settler
-from .slots import Slots
-from .sources import MessageSource
+from .settle.hook_events import EventEmitter
+from .settle.settlement import Settler
+from .sources.sources import MessageSource
 from .subscription import Subscription
-from .suspects import Quarantine
-from .threads import DaemonThreadPool
 from .work import Work
 
 log: logging.Logger = logging.getLogger("rqfast.worker")

@@ -14,8 +14,8 @@ from ..errors import InvalidMessage, RqfastError
 from ..messages import Duration, Header, PublishItem
 from ..old_forms import OldContext
 from ..sql.user_statements import check_statements
-from .steps import HandlerCall
-from .threads import run_on_loop
+from .call.threads import run_on_loop
+from .steps.steps import HandlerCall
 
 if TYPE_CHECKING:
     from .delivery import Delivery

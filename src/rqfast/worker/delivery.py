@@ -16,14 +16,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar
 from .._core import Lease
 from ..errors import LeaseLost
 from .outages import OUTAGES, OutageBackoff, comes_from_outage
-from .progress import Progress
+from .steps.progress import Progress
 
 if TYPE_CHECKING:
     from ..inbox.row import Row
+    from .call.threads import DaemonThreadPool
     from .outcomes import Outcome
-    from .sources import MessageSource
+    from .sources.sources import MessageSource
     from .subscription import Subscription
-    from .threads import DaemonThreadPool
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 

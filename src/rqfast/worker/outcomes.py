@@ -14,7 +14,7 @@ from ..text import storable
 
 if TYPE_CHECKING:
     from .delivery import Delivery
-    from .sources import MessageSource
+    from .sources.sources import MessageSource
 
 
 class Outcome(Exception):

@@ -18,7 +18,7 @@ from ..old_forms import OldSubscription
 from .backoff import Backoff, as_backoff
 from .context import Context
 from .outcomes import HandlerResult, Outcome
-from .payloads import Decoder, decoder_of
+from .payloads.payloads import Decoder, decoder_of
 
 MAX_PREFETCH = 10_000
 

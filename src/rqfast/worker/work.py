@@ -7,12 +7,12 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 
-from .crashes import CrashCounter
+from .claim.crashes import CrashCounter
+from .claim.held import HeldMessages
 from .delivery import Claimed, Delivery, State
-from .held import HeldMessages
-from .hook_events import EventEmitter
-from .settlement import Settler
-from .sources import MessageSource
+from .settle.hook_events import EventEmitter
+from .settle.settlement import Settler
+from .sources.sources import MessageSource
 from .subscription import Subscription
 
 

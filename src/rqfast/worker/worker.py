@@ -27,13 +27,13 @@ from ..transport.connect import connect_async
 from ..transport.rqlite import RQLITE_OPTIONS
 from ..transport.sqlite import SQLITE_OPTIONS
 from ..transport.types import WorkerOptions
-from .failures import is_task_cancelled
+from .call.threads import run_on_loop
+from .lifecycle.run import WorkerRun
+from .lifecycle.schedules import Schedule, with_payload
+from .lifecycle.signals import stop_on_signals
 from .outcomes import Counts, HandlerResult
-from .run import WorkerRun
-from .schedules import Schedule, with_payload
-from .signals import stop_on_signals
+from .settle.failures import is_task_cancelled
 from .subscription import JobOptions, Subscription, SubscriptionOptions, name_of
-from .threads import run_on_loop
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 

@@ -71,7 +71,7 @@ SELECT name,group_id,event,rule,next_at+{own_offset},last_at+{own_offset},paused
 
 -- name: schedule_states
 -- parameters: names
--- What a worker needs to know about some schedules. See `Stored` in worker/schedules.py.
+-- What a worker needs to know about some schedules. See `Stored` in worker/lifecycle/schedules.py.
 SELECT name,group_id,rule,next_at,last_at,paused
     ,NOT {going} OR EXISTS(SELECT 1 FROM {groups} g INDEXED BY {g_key} WHERE g.group_id=s.group_id AND g.paused)
     ,{waiting_run}

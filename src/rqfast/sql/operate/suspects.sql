@@ -1,4 +1,4 @@
--- What workers read and write to count the crashes of a message (worker/crashes.py).
+-- What workers read and write to count the crashes of a message (worker/claim/crashes.py).
 --
 -- A process that dies writes nothing. So the record is made the other way round. Each attempt that ends with a counted
 -- retry saves its number in `retried`, and any other one was interrupted. From its first interruption on, a message

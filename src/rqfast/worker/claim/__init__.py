@@ -1,0 +1,1 @@
+"""Decides how many messages a subscription claims, and which of them may wait for a slot."""

@@ -1,0 +1,82 @@
+"""Reports to the database that a worker is alive, what it serves and how long its handlers take."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import orjson
+
+from ...errors import RqfastError
+from ...transport.admin import OVERDUE
+from ...transport.aio import AsyncTransport
+from ..subscription import Subscription
+
+log: logging.Logger = logging.getLogger("rqfast.worker")
+
+# The time between two reports, in seconds. A worker that is silent for two of them counts as dead
+# (sql/operate/workers.sql).
+INTERVAL = 60.0
+
+# How often the worker checks for overdue handlers, in seconds. It reports a change at once.
+CHECK_INTERVAL = 1.0
+
+
+class Heartbeat:
+    """Writes one row for the worker, once a minute.
+
+    Args:
+        describe: returns what to report, the last fields of `WorkerInfo`.
+        overdue: returns `WorkerInfo.overdue`.
+    """
+
+    def __init__(
+        self,
+        transport: AsyncTransport[Any],
+        worker_id: str,
+        describe: Callable[[], dict[str, Any]],
+        overdue: Callable[[], list[str]],
+    ) -> None:
+        self._api = transport.worker_api
+        self._worker_id = worker_id
+        self._describe = describe
+        self._overdue = overdue
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self, subscriptions: Iterable[Subscription]) -> None:
+        of_queue = [one for one in subscriptions if one.address is None]
+        filters = [(one.selection.groups, one.selection.prefix, one.min_priority) for one in of_queue]
+        selections = self._statement("selections_save", orjson.dumps(filters).decode())
+        self._task = asyncio.create_task(self._run(selections), name="rqfast: heartbeat")
+
+    async def stop(self, timeout: float) -> None:
+        """Report that the worker has ended, unless that takes too long."""
+        if self._task is None:
+            return
+        self._task.cancel()
+        await asyncio.gather(self._task, return_exceptions=True)
+        try:
+            async with asyncio.timeout(timeout):
+                await self._api.run([self._statement("worker_left"), [self._api.statements.operate["selections_drop"]]])
+        except (RqfastError, TimeoutError) as error:
+            log.debug("could not report the end of worker %r: %s", self._worker_id, error)
+
+    async def _run(self, selections: list[str]) -> None:
+        while True:
+            about, overdue = self._describe(), self._overdue()
+            about["serves"] += [OVERDUE + text for text in overdue]
+            try:
+                await self._api.run([self._statement("worker_seen", orjson.dumps(about).decode()), selections])
+            except RqfastError as error:
+                log.debug("could not report that worker %r is alive: %s", self._worker_id, error)
+            for _ in range(math.ceil(INTERVAL / CHECK_INTERVAL)):
+                await asyncio.sleep(min(INTERVAL, CHECK_INTERVAL))
+                if self._overdue() != overdue:
+                    break
+
+    def _statement(self, name: str, *values: str) -> list[str]:
+        # As JSON, because rqlite takes some texts for blobs.
+        return [self._api.statements.operate[name], orjson.dumps([self._worker_id, *values]).decode()]

@@ -1,0 +1,1 @@
+"""Converts payloads to the type of a handler's annotation."""

@@ -1,0 +1,86 @@
+"""Looks into the annotations of payloads."""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+import typing
+from typing import Any
+
+from ...json_forms import is_kind
+
+_QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")
+
+
+def unwrapped(type_: Any) -> Any:
+    """Return a type without the wrappers that do not change its values, such as `Annotated` and `NewType`."""
+    origin = typing.get_origin(type_)
+    if isinstance(type_, typing.NewType):
+        return unwrapped(type_.__supertype__)
+    if origin is typing.Annotated or (getattr(origin, "_name", None) in _QUALIFIERS):
+        return unwrapped(typing.get_args(type_)[0])
+    return type_
+
+
+def aliased(type_: Any) -> Any:
+    """Return what a `type` statement of Python 3.12 stands for. Return None for other types."""
+    alias = typing.get_origin(type_) or type_
+    if type(alias).__name__ != "TypeAliasType":
+        return None
+    return _filled(alias.__value__, dict(zip(alias.__type_params__, typing.get_args(type_), strict=False)))
+
+
+def class_of(type_: Any) -> type:
+    """Return the class of a type such as `Page[Order]`. It is `object` if the type has none."""
+    origin = typing.get_origin(type_) or type_
+    return origin if isinstance(origin, type) else object
+
+
+def is_struct(type_: Any) -> bool:
+    return is_kind(class_of(type_), "msgspec", "Struct")
+
+
+def is_named_tuple(type_: Any) -> bool:
+    return issubclass(class_of(type_), tuple) and hasattr(class_of(type_), "_fields")
+
+
+def is_typed_dict(type_: Any) -> bool:
+    # `typing.is_typeddict` does not know those of typing_extensions, which pydantic needs on Python 3.11.
+    return issubclass(class_of(type_), dict) and hasattr(class_of(type_), "__required_keys__")
+
+
+def is_record(type_: Any) -> bool:
+    """Return True for a dataclass, a named tuple or a TypedDict."""
+    return dataclasses.is_dataclass(class_of(type_)) or is_named_tuple(type_) or is_typed_dict(type_)
+
+
+def field_hints(type_: Any) -> dict[str, Any]:
+    """Return the annotations of a record's fields, with the arguments of generic classes put in."""
+    kind: Any = class_of(type_)
+    hints = typing.get_type_hints(kind, include_extras=True)
+    arguments = _arguments(type_)
+    owners = {name: base for base in reversed(kind.__mro__) for name in inspect.get_annotations(base)}
+    if dataclasses.is_dataclass(kind):
+        names = [field.name for field in dataclasses.fields(kind)]
+    else:
+        names = list(getattr(kind, "_fields", hints))
+    return {name: _filled(hints.get(name, Any), arguments.get(owners.get(name), {})) for name in names}
+
+
+def _arguments(type_: Any) -> dict[Any, dict[Any, Any]]:
+    """Return the values of the type variables, for a generic class and for each of its bases."""
+    kind = class_of(type_)
+    own = dict(zip(getattr(kind, "__parameters__", ()), typing.get_args(type_), strict=False))
+    found = {kind: own}
+    for base in vars(kind).get("__orig_bases__", kind.__bases__):
+        if class_of(base) not in (object, typing.Generic):
+            found = _arguments(_filled(base, own)) | found
+    return found
+
+
+def _filled(hint: Any, arguments: dict[Any, Any]) -> Any:
+    """Put the arguments of a generic class into the annotation of one of its fields."""
+    if isinstance(hint, typing.TypeVar):
+        return arguments.get(hint, hint)
+    variables = getattr(hint, "__parameters__", ()) if arguments and typing.get_args(hint) else ()
+    return hint[tuple(arguments.get(one, one) for one in variables)] if variables else hint

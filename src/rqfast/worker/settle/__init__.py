@@ -1,0 +1,1 @@
+"""Decides, saves and reports the outcomes of messages."""

@@ -1,0 +1,1 @@
+"""The steps, sleeps and effects of a handler."""
