@@ -42,7 +42,7 @@ from .claims.claim_steps import ClaimSteps, FindWork, Next, RunTimers, extended,
 from .claims.jobs import run_job
 from .claims.sleeping_claims import SleepingClaims
 from .combined_results import OnLost, accurate_error, first_failure
-from .producers.outgoing import RETRY_DELAY, Step, Steps
+from .producers.outgoing import RETRY_DELAY, Steps, WaitUntil
 from .producers.publish_many import LINGER
 from .producers.publish_soon import PublishFuture, ThreadOutgoing
 from .threads.delivery_thread import DeliveryThread
@@ -136,7 +136,7 @@ class BlockingSqliteDispatcher:
         """Run the steps of a `publish_many`."""
         self.outgoing.run(steps, self._run_until)
 
-    def _run_until(self, step: Step) -> None:
+    def _run_until(self, step: WaitUntil) -> None:
         outgoing = self.outgoing
 
         def run_unless_over() -> None:

@@ -11,7 +11,7 @@ from typing import Any
 
 from ..errors import ConfigError
 from ..hooks import Event, Hooks
-from ..worker.lifecycle.run import WorkerRun
+from ..worker.lifecycle.running_worker import RunningWorker
 from ..worker.outcomes import FINAL_OUTCOMES, Counts, as_outcome
 from ..worker.subscription import Subscription
 
@@ -192,7 +192,7 @@ class Deliveries:
     """What a test can ask about deliveries."""
 
     _log: DeliveryLog
-    _run: WorkerRun
+    _run: RunningWorker
 
     @property
     def handled(self) -> list[Handled]:

@@ -22,7 +22,7 @@ from ..transport.aio import AsyncTransport
 from ..transport.connect import connect_async
 from ..transport.user_sql import Database
 from ..worker.delivery import Delivery
-from ..worker.lifecycle.run import WorkerRun
+from ..worker.lifecycle.running_worker import RunningWorker
 from ..worker.outcomes import Counts
 from ..worker.sources.inbox_source import InboxSource
 from ..worker.worker import Worker
@@ -107,7 +107,7 @@ class TestWorker(Deliveries):
         copied = copy(self.worker)
         copied.subscriptions = [self._log.wrap(one) for one in self.worker.subscriptions]
         copied.hooks = (*self.worker.hooks, self._log)
-        self._run = WorkerRun(copied, self._worker_transport)
+        self._run = RunningWorker(copied, self._worker_transport)
         try:
             self.worker.attach(self._run)
         except BaseException:

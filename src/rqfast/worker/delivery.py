@@ -40,7 +40,7 @@ SUSPECT_CRASHES = 2
 
 
 class Past(NamedTuple):
-    """What has become of the earlier attempts of a message. See `crashes.py`.
+    """What has become of the earlier attempts of a message. See `claim/crashes.py`.
 
     Attributes:
         failures: how many ended with a counted retry.

@@ -28,7 +28,7 @@ from ..transport.rqlite import RQLITE_OPTIONS
 from ..transport.sqlite import SQLITE_OPTIONS
 from ..transport.types import WorkerOptions
 from .call.threads import run_on_loop
-from .lifecycle.run import WorkerRun
+from .lifecycle.running_worker import RunningWorker
 from .lifecycle.schedules import Schedule, with_payload
 from .lifecycle.signals import stop_on_signals
 from .outcomes import Counts, HandlerResult
@@ -131,7 +131,7 @@ class Worker(OldWorker):
         self.startup_hooks: list[Callable[..., Any]] = []
         self.shutdown_hooks: list[Callable[..., Any]] = []
         self._options = {"queue": queue_of(queue, options.pop("prefix", None))} | options
-        self._run: WorkerRun | None = None
+        self._run: RunningWorker | None = None
         self._starting = False
         self._stop_requested = False
         # The tasks that have called `stop` in this iteration of their loop, while the worker did not run.
@@ -375,7 +375,7 @@ class Worker(OldWorker):
             with self._lock:
                 self._connecting = None
 
-    def attach(self, run: WorkerRun) -> None:
+    def attach(self, run: RunningWorker) -> None:
         """Let the methods of this worker act on a run that `rqfast.testing` created.
 
         Raises:
@@ -385,14 +385,14 @@ class Worker(OldWorker):
             self._require_stopped()
             self._run = run
 
-    def detach(self, run: WorkerRun) -> None:
+    def detach(self, run: RunningWorker) -> None:
         """Undo `attach`."""
         with self._lock:
             if self._run is run:
                 self._run = None
 
     async def _serve_on(self, transport: AsyncTransport[Any], burst: bool) -> Counts:
-        run = WorkerRun(self, transport, burst=burst)
+        run = RunningWorker(self, transport, burst=burst)
         with self._lock:
             self._run, self._connected = run, True
             if self._stop_requested:
@@ -464,7 +464,7 @@ class Worker(OldWorker):
 
     # -- calls during a run -------------------------------------------------------------------------------
 
-    def _require_run(self, method: str) -> WorkerRun:
+    def _require_run(self, method: str) -> RunningWorker:
         if self._run is None:
             raise RqfastError(f"worker.{method} needs a running worker; otherwise, use a transport")
         return self._run

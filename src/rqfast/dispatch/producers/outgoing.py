@@ -1,6 +1,6 @@
 """Decides how long producers wait for their streams, and which errors they get. docs/design.md has the rules.
 
-It does no I/O and never sleeps. A method that must wait is a generator of `Step`s, which a thread or a task runs.
+It does no I/O and never sleeps. A method that must wait is a generator of `WaitUntil`s for a thread or a task.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ RETRY_DELAY = 0.05
 log: logging.Logger = logging.getLogger("rqfast")
 
 
-class Step(NamedTuple):
+class WaitUntil(NamedTuple):
     """Wait until `is_over` returns True, for at most `seconds`."""
 
     is_over: Callable[[], bool]
     seconds: float = math.inf
 
 
-Steps: TypeAlias = Generator[Step, None, None]
+Steps: TypeAlias = Generator[WaitUntil, None, None]
 
 
 @dataclass(eq=False, slots=True)
@@ -192,17 +192,17 @@ class Outgoing:
         """Return whether the calls in the background up to this number have ended, or those of one stream."""
         return self.streams.oldest > up_to if stream is None else stream.has_ended(up_to)
 
-    def until(self, is_over: Callable[[], bool]) -> Generator[Step, None, RqfastError | None]:
+    def until(self, is_over: Callable[[], bool]) -> Generator[WaitUntil, None, RqfastError | None]:
         """Wait without giving up any call. Return the error if that times out."""
         with self.waiting(Wait(self._nobody)) as wait:
-            yield Step(lambda: is_over() or wait.error is not None)
+            yield WaitUntil(lambda: is_over() or wait.error is not None)
         return None if is_over() else wait.error
 
     def finish(self, up_to: int | None = None) -> Steps:
         """Wait for the calls in the background so far, or up to this number. Give them up if that times out."""
         last = calls_made() if up_to is None else up_to
         with self.waiting(Wait(self._nobody, self._background, last)):
-            yield Step(lambda: self._has_ended(last))
+            yield WaitUntil(lambda: self._has_ended(last))
 
     def flush(self, own: Stream) -> Steps:
         """Wait for the calls in the background so far, and raise the first error that was not reported."""
@@ -211,7 +211,7 @@ class Outgoing:
 
     def _flush(self, own: Stream, up_to: int, failures: Failures) -> Steps:
         with self.waiting(Wait(own, [own].copy, up_to)) as wait:
-            yield Step(lambda: self._has_ended(up_to, own))
+            yield WaitUntil(lambda: self._has_ended(up_to, own))
         if wait.error is None or not own.failures.count:
             wait.error = None
             yield from self.finish(up_to)

@@ -15,7 +15,7 @@ from ..._core import Bookmark, RowStream, Transaction
 from ...backends.base import Query
 from ...errors import InvalidMessage, PublishIncomplete, RqfastError
 from ...text import count
-from .outgoing import Outgoing, Step, Steps, Wait
+from .outgoing import Outgoing, Steps, Wait, WaitUntil
 from .publish_soon_async import TaskOutgoing
 
 # The bytes of an atomic call, and of a chunk of rows.
@@ -149,7 +149,7 @@ class RowFeed:
         """Wait until the next chunk can be taken."""
         stream = self.stream
         if self.is_slow and self._sender.needs_pause() and self._outgoing.stalled_since > time.monotonic():
-            yield Step(lambda: not stream, PAUSE)
+            yield WaitUntil(lambda: not stream, PAUSE)
         yield from self._wait(lambda: stream.has_room or not self.wants_rows)
         self._restart_clock()
 
@@ -160,7 +160,7 @@ class RowFeed:
     def _wait(self, is_over: Callable[[], bool]) -> Steps:
         with self._outgoing.waiting(Wait(self.stream, [self.stream].copy)):
             while True:
-                yield Step(lambda: is_over() or self._has_progress())
+                yield WaitUntil(lambda: is_over() or self._has_progress())
                 self._report()
                 if is_over() and not self._has_progress():
                     return
@@ -182,10 +182,10 @@ class RowFeed:
         """Give the rows that were taken a moment after an interrupt, so that the count is exact."""
         self.stop()
         self._sender.send_rows(self.stream)
-        yield Step(lambda: not self.stream, GRACE)
+        yield WaitUntil(lambda: not self.stream, GRACE)
         self.stream.cancel()
         self._outgoing.update()
-        yield Step(lambda: not self.stream, GRACE)
+        yield WaitUntil(lambda: not self.stream, GRACE)
 
     # -- the end ----------------------------------------------------------------------------------------------
 

@@ -19,7 +19,7 @@ from ...backends.locks import Sleepers, release_held
 from ...errors import LeaseLost, OutcomeUnknown
 from ...options import TransportOptions
 from .child_exit import finish_before_exit
-from .outgoing import Outgoing, Step, is_waiter
+from .outgoing import Outgoing, WaitUntil, is_waiter
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -86,18 +86,18 @@ class ThreadOutgoing(Outgoing):
             raise
         return future
 
-    def _wait_for_room(self) -> Generator[Step, None, None]:
+    def _wait_for_room(self) -> Generator[WaitUntil, None, None]:
         error = yield from self.until(lambda: self.streams.has_room or self.streams.is_closed)
         if error is not None:
             raise copy(error)
 
-    def run(self, steps: Generator[Step, None, None], sleep: Callable[[Step], None] | None = None) -> None:
+    def run(self, steps: Generator[WaitUntil, None, None], sleep: Callable[[WaitUntil], None] | None = None) -> None:
         """Run steps in this thread."""
         with closing(steps):
             for step in steps:
                 (sleep or self.sleep)(step)
 
-    def sleep(self, step: Step) -> None:
+    def sleep(self, step: WaitUntil) -> None:
         """Sleep until a step is over."""
         end = time.monotonic() + step.seconds
         while not step.is_over() and (left := end - time.monotonic()) > 0:
@@ -263,7 +263,7 @@ class PublishFuture(futures.Future[Any]):
         sleeper: Any = Sleeper()
         try:
             self._waiters.append(sleeper)
-            self._outgoing.sleep(Step(self.done, seconds))
+            self._outgoing.sleep(WaitUntil(self.done, seconds))
         finally:
             # A future that is done may be going through this list.
             if not self.done() and sleeper in self._waiters:

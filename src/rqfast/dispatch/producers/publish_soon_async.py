@@ -17,7 +17,7 @@ from ..._core import Operation, Publish, Stream
 from ...call_future import CallFuture
 from ...errors import Closed, LeaseLost, RqfastError
 from ...options import TransportOptions
-from .outgoing import Outgoing, Step, Steps, Wait, is_waiter
+from .outgoing import Outgoing, Steps, Wait, WaitUntil, is_waiter
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -208,7 +208,7 @@ class TaskOutgoing(Outgoing):
             for step in steps:
                 await self.sleep(step)
 
-    async def sleep(self, step: Step) -> None:
+    async def sleep(self, step: WaitUntil) -> None:
         """Sleep until a step is over. Other tasks run in any case."""
         if step.is_over():
             await asyncio.sleep(0)

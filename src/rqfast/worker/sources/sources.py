@@ -165,7 +165,7 @@ class MessageSource(Protocol):
         """Save that handlers get these messages, each with its number of crashes so far."""
 
     async def count_by_state(self) -> dict[str, int]:
-        """Return how many messages of this source wait for each of the `REASONS` of `burst.py`."""
+        """Return how many messages of this source wait for each of the `REASONS` of `lifecycle/burst.py`."""
 
     async def _count(self, name: str, statement: list[Any]) -> dict[str, int]:
         [rows] = await self._api.query(Query([name], [statement], list, may_be_slow=True))

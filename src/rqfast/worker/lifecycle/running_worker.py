@@ -40,7 +40,7 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 CANCEL_TIMEOUT = 0.5
 
 
-class WorkerRun:
+class RunningWorker:
     """One run of a worker: start-up hooks, checks, work, and an orderly stop.
 
     All methods must be called on the loop that created it.
