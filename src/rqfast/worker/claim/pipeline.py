@@ -18,7 +18,7 @@ from ..settle.settlement import Settler
 from .room import Wanted
 
 # This many requests leave in one round trip. More would cost the database more, and keep the slots no busier.
-REQUESTS_A_TRIP = 5
+REQUESTS_A_TRIP = 4
 # The least time between two requests in flight, in seconds. If the reply comes sooner, one larger request is faster.
 MIN_GAP = 0.01
 # The round trip is the shortest of this many. A longer one says more about a stall than about the distance.

@@ -29,7 +29,7 @@ MIN_GROWTH = 32
 # Until then, it grows by this many for each message.
 FIRST_GROWTH = 7
 # A large room is claimed in this many portions, so that database, network and handlers all have one to work on.
-PORTIONS, MIN_PORTION = 4, 64
+PORTIONS, MIN_PORTION = 3, 64
 # The pace is an average over about this many seconds of work, and `SLOW_TRIPS` round trips.
 PACE_SECONDS = 0.1
 # Nothing is claimed ahead if the limits were not read within this many seconds.
@@ -205,9 +205,11 @@ class AdaptiveRoom(Room):
         groups = [one.message.group_id for one in claimed]
         count = sum([one.size for one in claimed])
         # A group that was just settled has the last turn. So it only comes again if no other one is ready.
-        if count < wanted.size or not {one.message.group_id for one in settled}.isdisjoint(groups):
+        freed = {one.message.group_id: one.size for one in settled}
+        if count < wanted.size or not freed.keys().isdisjoint(groups):
+            left = 0 if count < wanted.size else sum([freed[group] for group in freed.keys() - groups])
             # In a small share, the next growth would undo the factor alone, and other workers would get too little.
-            self._share = max(self._base, min(self._share, (wanted.taken + count) * SHRINK - MIN_GROWTH / 4))
+            self._share = max(self._base, min(self._share, (wanted.taken + count + left) * SHRINK - MIN_GROWTH / 4))
             self._has_met_end = self._share > self._base
         else:
             growth = max(MIN_GROWTH, 2 * self._base) / self._share if self._has_met_end else FIRST_GROWTH
