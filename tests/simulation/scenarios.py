@@ -221,6 +221,13 @@ def slow_far_away():
     return _backlog(1, 100, 0.08)
 
 
+def slow_with_stalls():
+    """The same next to the database, which does not answer for 4 and for 20 seconds."""
+    scenario = _backlog(1, 100, 0.002)
+    scenario.incidents = [Incident("outage", 30, seconds=4), Incident("outage", 60, seconds=20)]
+    return scenario
+
+
 def slow_nearby():
     """The same in calls of 80 ms, next to the database."""
     return _backlog(0.08, 1250, 0.002)
@@ -243,6 +250,6 @@ NAMED = {
     for one in (
         late_crash, slow_neighbours, slow_neighbours_far_away, failures_after_a_kill, long_neighbour, polling_neighbour,
         last_chance_behind_a_video, last_chance_that_hangs, busy_far_away, slow_far_away, slow_nearby, slow_replies,
-        quiet_queue,
+        slow_with_stalls, quiet_queue,
     )
 }  # fmt: skip

@@ -66,7 +66,8 @@ def test_what_a_crash_costs(name, crashes, dead_letters, wait):
         ("busy_far_away", 12, 0.3),
         ("slow_far_away", 12, 0.05),
         ("slow_nearby", 11, 0.01),
-        ("slow_replies", 18, 0.8),
+        ("slow_with_stalls", 35, 0.01),
+        ("slow_replies", 17, 0.8),
         ("quiet_queue", 0.1, 0.01),
     ],
 )

@@ -64,7 +64,7 @@ class Pipeline:
         self._trips = deque[float](maxlen=TRIPS_COMPARED)
         self._backoff = OutageBackoff()
         self._has_failed = False
-        self._retry_at = -math.inf
+        self._retry_at = self._measured_at = -math.inf
         self._linger_until: float | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._checking: asyncio.TimerHandle | None = None
@@ -115,7 +115,10 @@ class Pipeline:
             self._check_loop(request.sent_at)
 
     def _measure(self, sent_at: float, _: object) -> None:
-        self._trips.append(time.monotonic() - sent_at)
+        # Requests that were in flight together have met the same stall, and those in an outage measure only timeouts.
+        if sent_at >= self._measured_at and not self._has_failed:
+            self._measured_at = time.monotonic()
+            self._trips.append(self._measured_at - sent_at)
 
     def _check_loop(self, due: float) -> None:
         now, self._checking = time.monotonic(), None
