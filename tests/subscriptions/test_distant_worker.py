@@ -55,18 +55,24 @@ def test_outcomes_leave_before_the_last_reply_has_come(urls, options):
 
 
 def test_a_stop_returns_what_the_claims_in_flight_have_got(urls):
+    """The connection stays open, so closing it cannot do that."""
     proxy, near = urls
-    worker, numbers = Worker(proxy.url, discover=False), itertools.count()
+    numbers = itertools.count()
 
-    @worker.subscriber()
-    async def handle(event):
-        if next(numbers) == 1500:
-            worker.stop()
+    async def scenario():
+        async with connect_async(proxy.url, discover=False) as far, connect_async(near) as queue:
+            worker = Worker(far)
+
+            @worker.subscriber()
+            async def handle(event):
+                if next(numbers) == 1500:
+                    worker.stop()
+
+            counts = await worker.serve()
+            return counts, [lease for _ in range(5) for lease in await queue.claim_many(limit=1000)]
 
     fill(near, 5000, 5000)
-    counts = worker.run()
-    with connect(near) as queue:
-        left = [lease for _ in range(5) for lease in queue.claim_many(limit=1000)]
+    counts, left = run(scenario())
     assert len(left) == 5000 - counts.acked and {lease.attempts for lease in left} == {1}
 
 

@@ -107,7 +107,7 @@ class Consumer:
 
     async def _run(self) -> None:
         """Pass each message through the stages: claim, route, admit, call, settle."""
-        while not (self._is_stopping and self.is_idle):
+        while not self._is_over:
             claimed = await self._claim()
             try:
                 self._is_admitting = True
@@ -320,13 +320,17 @@ class Consumer:
         self._adopted = []
         self.held.return_all()
         self.settler.unclaim([one for one in self.active.copy() if one.task is task and one.outcome is None])
-        if not (self._is_stopping and self.is_idle):
+        if not self._is_over:
             self.start()
 
     @property
     def is_idle(self) -> bool:
         """Whether it has no message."""
         return not self.slots.count and not self.active and self.settler.is_idle
+
+    @property
+    def _is_over(self) -> bool:
+        return self._is_stopping and self.is_idle and not self._pipeline.asked
 
     @property
     def paused(self) -> bool:
@@ -379,7 +383,7 @@ class Consumer:
         self.notify()
         with suppress(TimeoutError):
             async with asyncio.timeout(UNCLAIM_TIMEOUT):
-                while self._task is not None and not self._task.done() and not self.is_idle:
+                while self._task is not None and not self._task.done() and not self._is_over:
                     await asyncio.wait((self._task,))
                 await self.source.drain()
         task, self._task = self._task, None

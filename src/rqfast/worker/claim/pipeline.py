@@ -148,15 +148,18 @@ class Pipeline:
         if not self._requests:
             self._retry_at = time.monotonic() + self._backoff.next_pause()
 
-    def drop_claims(self) -> None:
-        """Give up the claims, because the database may not answer. The transport unclaims what they get."""
+    def drop_claims(self, also_sent: bool = False) -> None:
+        """Give up the claims that may still poll, because the database may not answer.
+
+        The transport unclaims what they get. The others are on their way, so a stop can wait for their messages.
+        """
         for request in self._requests:
-            if request.claim is not None:
+            if request.claim is not None and (also_sent or not (request.saving or request.wanted.is_ahead)):
                 request.claim.drop()
                 request.claim = None
 
     def close(self) -> None:
-        self.drop_claims()
+        self.drop_claims(also_sent=True)
         for timer in (self._timer, self._checking):
             if timer is not None:
                 timer.cancel()
