@@ -1,5 +1,5 @@
--- Claims of a prefix that has many groups. All prefixes of one length share two indexes, which dispatch/claims/prefixes.py
--- creates on demand. Until then, claim_prefix reads every group of the prefix.
+-- Claims of a prefix that has many groups. All prefixes of one length share two indexes, which
+-- dispatch/claims/prefixes.py creates on demand. Until then, claim_prefix reads every group of the prefix.
 --
 -- No statement names these indexes, so a claim is still right after a restore has removed them. Instead, the indexes
 -- are on expressions that no other index has, which leaves the planner no choice. SQLite does not use them to compare
