@@ -82,7 +82,7 @@ class CrashCounter:
             await backoff.wait()
 
     async def _try_to_save(self, starting: list[Delivery]) -> bool:
-        """Return False after an outage."""
+        """Save the starts once. Return False if an outage makes another try necessary."""
         try:
             await self._source.save_starts([(one.message, one.crashes) for one in starting])
         except RqfastError as error:

@@ -26,7 +26,7 @@ MAX_MESSAGES, MAX_RUN_BATCH_MESSAGES = 1000, 2000
 SHRINK = 0.75
 # Then it grows by at least this many messages each time that the worker has claimed its whole share.
 MIN_GROWTH = 32
-# Until then, it grows by this many for each message.
+# Before it has shrunk, or if it is no larger than the slots, it grows by this many for each claimed message.
 FIRST_GROWTH = 7
 # A large room is claimed in this many portions, so that database, network and handlers all have one to work on.
 PORTIONS, MIN_PORTION = 3, 64
@@ -178,7 +178,7 @@ class AdaptiveRoom(Room):
         self._groups: list[str] = []
 
     def _free(self, taken: int, calls: int, trip: float) -> int:
-        # Only a request with new outcomes claims ahead. Otherwise the handlers or the messages may have changed.
+        # Claim ahead only with new outcomes, or in their further portions. Later, the handlers may be slower.
         if not (calls or self.has_more):
             return self._base - taken
         call = max(self.seconds_for(self._batch), 1e-9)

@@ -164,7 +164,7 @@ class Settler:
 
     @property
     def must_wait(self) -> bool:
-        """Whether an outcome follows one of its run that is in flight. If that one failed, this one would overtake."""
+        """Whether a run has a new outcome while an earlier one is in flight. An outage could reorder the two."""
         if not (self._has_runs and self._sent and self._unsent):
             return False
         in_flight = {one.group_id for sent in self._sent.values() for one in sent if type(one.outcome) is not Unclaim}
