@@ -403,6 +403,16 @@ async def test_idle_writes_nothing(table: Table) -> None:
 
 
 @on_loop
+async def test_the_claims_in_flight_share_the_limit_on_large_rows(table: Table) -> None:
+    table.make()
+    for n in range(30):
+        table.add(f"g/{n}", payload="x" * 200_000)
+    async with table.feed() as feed:
+        taken = [len(await feed.claim(100, waits=False, ahead_of=in_flight)) for in_flight in (400, 200, 100)]
+    assert taken == [4, 8, 16]
+
+
+@on_loop
 async def test_text_ids_and_odd_values(table: Table) -> None:
     table.make(
         "CREATE TABLE {table}(id TEXT PRIMARY KEY, target TEXT, locked_until REAL, attempt INT, payload, extra REAL)"

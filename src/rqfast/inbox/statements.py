@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
-from .._core import MAX_LARGE
 from ..sql.names import quote
 from ..sql.statements import Statements
 
@@ -285,12 +284,12 @@ class InboxStatements:
         )
 
     def _cut_pick(self) -> str:
-        """Return the statement that shortens the picked ids, so that at most MAX_LARGE rows exceed ?2 bytes."""
+        """Return the statement that shortens the picked ids, so that at most ?3 rows exceed ?2 bytes."""
         parts = self._parts
         size = "+".join(f"ifnull(length(CAST(m.{quote(column)} AS BLOB)),0)" for column in self.columns)
         surplus = (
             f"SELECT j.key FROM json_each({parts['picked']}) j WHERE (SELECT {size} FROM {self._table} m WHERE "
-            f"{self._column('m', 'id')}=j.value)>?2 ORDER BY j.rowid LIMIT 1 OFFSET {MAX_LARGE}"
+            f"{self._column('m', 'id')}=j.value)>?2 ORDER BY j.rowid LIMIT 1 OFFSET ?3+0"
         )
         kept = f"SELECT json_group_array(value) FROM json_each({parts['picked']}) WHERE (key<({surplus})) IS NOT 0"
         return f"{parts['pick']}({kept}) {parts['where_lane']}"
