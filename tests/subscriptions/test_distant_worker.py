@@ -54,6 +54,31 @@ def test_outcomes_leave_before_the_last_reply_has_come(urls, options):
         assert calls == [(int(group[2:]) + 40 * n, 1) for n in range(len(calls))]
 
 
+def test_the_last_ack_of_a_run_does_not_overtake_one_that_fails(urls, caplog):
+    """A run saves its acks when its time is over. Its last handler ends while they meet an outage."""
+    proxy, near = urls
+    worker, seen = Worker(proxy.url, discover=False, timeout=1), []
+
+    @worker.subscriber(run=10)
+    async def handle(event):
+        seen.append(event)
+        if seen == [0, 1]:
+            proxy.clear()
+            outage = proxy.answer(503, b"leader not found", count=None)
+            await until(lambda: outage.hits, "the first ack")
+            await asyncio.sleep(0.8)
+
+    async def scenario():
+        async with serving(worker):
+            await until(lambda: "could not save" in caplog.text, "the first ack to fail")
+            proxy.clear()
+            await until(lambda: worker.counts.acked == 3, "all acks")
+
+    fill(near, 3, 1)
+    run(scenario())
+    assert (seen, worker.counts.failed, worker.counts.lost) == ([0, 1, 2], 0, 0)
+
+
 def test_a_stop_returns_what_the_claims_in_flight_have_got(urls):
     """The connection stays open, so closing it cannot do that."""
     proxy, near = urls

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from rqfast import Worker, connect_async
+from rqfast import Column, Inbox, Worker, connect, connect_async
 from rqfast.devserver import DevServer
 from tests.proxy import Proxy
 from tests.subscriptions.place import run, serving, until
@@ -42,6 +42,30 @@ def test_all_subscriptions_share_their_polls(proxy, kind):
             assert max(len(one.body) for one in idle) < 20_000
             await asyncio.gather(*(worker.publish(f"tenant-{n}/", n) for n in (0, 7, 199)))
             await until(lambda: len(seen) == 3, "the messages")
+
+    run(scenario())
+
+
+@pytest.mark.slow
+def test_a_table_that_has_had_a_row_is_polled_more_often(proxy):
+    worker, seen = Worker(proxy.url, discover=False), []
+    columns = {"id": Column("id", generated=True), "group": "target", "locked_until": "until", "payload": "payload"}
+    create = "CREATE TABLE {}(id INTEGER PRIMARY KEY, target TEXT, until REAL, payload TEXT)"
+    with connect(proxy.url, discover=False) as queue:
+        statements = [(create.format(table),) for table in ("used", "unused")]
+        queue.publish("g", 0, with_statements=[*statements, ("INSERT INTO used(target, payload) VALUES('g', '1')",)])
+    for table in ("used", "unused"):
+        worker.subscriber(Inbox.describe(table, **columns), name=table)(seen.append)
+
+    def polls(table):
+        return len(proxy.seen(contains(f'FROM \\"{table}\\"')))
+
+    async def scenario():
+        async with serving(worker):
+            await until(lambda: seen and polls("unused") > 12, "the longest pause", 60)
+            used, unused = polls("used"), polls("unused")
+            await until(lambda: polls("unused") > unused + 2, "more polls", 60)
+            assert polls("used") - used > 2 * (polls("unused") - unused)
 
     run(scenario())
 
