@@ -16,9 +16,9 @@ from tests.simulation.scenarios import HOUR
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
-# `make model` plays 500. In seed 73, a last chance begins while starts are saved. In the other three, a worker with
-# `prefetch=` returns messages next to an idle one.
-SEEDS = sorted({*range(int(os.environ.get("RQFAST_SIMULATIONS", "16"))), 73, 92, 107, 272})
+# `make model` plays 500. In seed 73, a last chance begins while starts are saved. In 261, an outage delays the last
+# claim of a dead process. In the other three, a worker with `prefetch=` returns messages next to an idle one.
+SEEDS = sorted({*range(int(os.environ.get("RQFAST_SIMULATIONS", "16"))), 73, 92, 107, 261, 272})
 CURRENT = Path(rqfast.__file__).parents[1]
 
 # The rule that 0.2.0 breaks in each scenario, and for how many messages at least.

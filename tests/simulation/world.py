@@ -173,9 +173,16 @@ class World:
         for call in self.calls:
             if call.process is process and call.ended == inf:
                 call.ended, call.result = machine.now, "interrupted"
-        # Its last requests must arrive first.
-        arrived = min(max(machine.now, machine.down_until), machine.now + REQUEST_TIMEOUT) + machine.reply
-        machine.at(arrived, self._note, Interruption(machine.now, process, culprit))
+        self._note_end(Interruption(machine.now, process, culprit))
+
+    def _note_end(self, end):
+        """Wait for the last requests of the process. An outage also delays them if it begins while they travel."""
+        machine = self.machine
+        arrived = min(max(end.at, machine.down_until), end.at + REQUEST_TIMEOUT) + machine.reply
+        if machine.now < arrived:
+            machine.at(arrived, self._note_end, end)
+        else:
+            self._note(end)
 
     def _note(self, interruption):
         self.interruptions.append(interruption)
