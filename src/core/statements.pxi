@@ -137,8 +137,8 @@ cdef class StatementList:
     cdef int _choose_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
         self._stamp_groups(claims, count)
         if claims.is_ahead:
-            in_flight = max(count, claims.ahead_of)
-            parameters = [AHEAD_BYTES // in_flight, claims.visibility, max(1, MAX_LARGE * count // in_flight)]
+            size, large = ahead_limits(count, claims.ahead_of)
+            parameters = [size, claims.visibility, large]
             self._add(CLAIM_SURPLUS_REFUND, parameters)
             self._add(CLAIM_SURPLUS, parameters)
         return 0
@@ -153,3 +153,9 @@ cdef class StatementList:
         if claims.min_priority:
             return self._add_indexed(CLAIM_INDEXED_HIGH, parameters + [claims.min_priority])
         return self._add_indexed(CLAIM_INDEXED, parameters)
+
+
+def ahead_limits(Py_ssize_t count, Py_ssize_t ahead_of):
+    """Return the size above which an event is large, and how many of those a claim of `count` may take. See `Claim`."""
+    in_flight = max(count, ahead_of)
+    return AHEAD_BYTES // in_flight, max(1, MAX_LARGE * count // in_flight)

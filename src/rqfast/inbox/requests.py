@@ -13,7 +13,7 @@ from typing import Any
 
 import orjson
 
-from .._core import AHEAD_BYTES, MAX_LARGE, ResultReader, Transaction, load_reply
+from .._core import ResultReader, Transaction, ahead_limits, load_reply
 from ..dispatch.producers.publish_many import MAX_SIZE
 from ..errors import LeaseLost
 from .publish import stored_time
@@ -231,13 +231,9 @@ class InboxRequest:
             _statement("inbox_take", self._sql.take, [end, self._token]),
         ]
 
-    def leave_large_rows(self, limit: int, in_flight: int) -> None:
-        """Let the claim of `limit` rows end early if they are large. See sql/queue/ahead.sql for the reason.
-
-        Args:
-            in_flight: how many rows this claim and the others of its subscription ask for. They share the limits.
-        """
-        limits = [AHEAD_BYTES // in_flight, max(1, MAX_LARGE * limit // in_flight)]
+    def leave_large_rows(self, limit: int, ahead_of: int) -> None:
+        """Let the claim of `limit` rows end early if they are large. See sql/queue/ahead.sql for the reason."""
+        limits = list(ahead_limits(limit, ahead_of))
         self.claim_statements.insert(1, _statement("inbox_cut_pick", self._sql.cut_pick, limits))
 
     def result_reader(self) -> ResultReader:

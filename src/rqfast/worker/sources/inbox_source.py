@@ -422,7 +422,7 @@ class InboxSource(MessageSource):
             pick, cursor, refused = self._cursor.search(sql).pick, self._cursor.parameter(), self._refused.parameter()
             request.claim(limit, self._visibility, pick, cursor, refused, self._worker_id)
             if (ahead_of := max([claim.ahead_of for claim in self._taken], default=0)) > MAX_LARGE:
-                request.leave_large_rows(limit, max(limit, ahead_of))
+                request.leave_large_rows(limit, ahead_of)
         additions = [one.addition for one in settlements if one.addition is not None]
         result: tuple[list[int], list[Row]] = await self._api.on_table(
             request.settle_statements, additions, request.claim_statements, request.result_reader()
