@@ -193,7 +193,7 @@ class Attempt(HandlerCall):
     def _on_timeout(self) -> None:
         first = self._deliveries[0]
         outage = max(one.progress.outage_seconds for one in self._deliveries)
-        if outage > self._excused and not self._timed_out:
+        if outage > self._excused:
             self._set_timer(outage - self._excused)
             self._excused = outage
             return

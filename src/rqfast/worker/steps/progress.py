@@ -50,13 +50,16 @@ class Progress:
         try:
             yield
         finally:
-            self._outage_seconds = self.outage_seconds
-            self._waits_since = time.monotonic()
+            now = time.monotonic()
+            waited, self._waits_since = now - self._waits_since, now
+            if waited > min(SLOW_CALL, (self.timeout or SLOW_CALL) / 2):
+                self._outage_seconds += waited
             self._queue_calls -= 1
 
     @property
     def outage_seconds(self) -> float:
-        """How long the handler has waited for a database that did not answer."""
-        waited = time.monotonic() - self._waits_since if self._queue_calls else 0.0
-        is_slow = waited > min(SLOW_CALL, (self.timeout or SLOW_CALL) / 2)
-        return self._outage_seconds + waited * is_slow
+        """How long the handler has waited for a database that did not answer.
+
+        This includes a call that has no answer yet, because an outage may have just begun.
+        """
+        return self._outage_seconds + (time.monotonic() - self._waits_since if self._queue_calls else 0.0)
