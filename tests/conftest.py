@@ -65,6 +65,16 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         pytest.skip(": ".join([*marker.args, NO_SERVER]))
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _keep_collections_short() -> None:
+    """Let the garbage collector skip what earlier modules have left.
+
+    A collection stops all threads. Late in a run on a busy machine, it would outlast the short leases of tests.
+    """
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture(scope="session")
 def shared_clusters() -> list[Cluster]:
     """The shared clusters that have started."""

@@ -50,11 +50,11 @@ def test_closing_ends_a_waiting_claim(q: Queue) -> None:
     run_async(script(), "a waiting claim whose transport is closed")
 
 
-def test_a_closed_queue_is_freed_without_python_code(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+def test_a_closed_queue_is_freed_without_python_code(tmp_path: Path) -> None:
     """Python ignores an exception there, such as a KeyboardInterrupt that arrived meanwhile."""
     # Garbage of other tests can outlast a collection, if an object that the collector does not track refers to it.
+    # It stays frozen, because `gc.unfreeze` would also undo what tests/conftest.py has frozen.
     gc.freeze()
-    request.addfinalizer(gc.unfreeze)
     queue = connect(tmp_path / "queue.db")
     queue.publish("g", 1)
     queue.close()
