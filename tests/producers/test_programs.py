@@ -163,13 +163,18 @@ def test_ctrl_c_at_any_line_leaves_the_connection_working(site, name):
             sys.settrace(before)
         return left < 0
 
-    with rqfast.connect(site.url, **site.options(30)) as queue, ThreadPoolExecutor(1) as other:
-        CALLS["flush"](queue)
+    def interrupt_each_line():
+        # An interrupt at the end of an `except` block leaves its exception in `sys.exc_info()`. A generator has its
+        # own, so the errors of later tests do not show it as their context.
         line = 0
         while interrupt_at(line):
-            other.submit(CALLS["flush"], queue).result(SECONDS)
+            yield
             line += 1
-    assert line > 10
+
+    with rqfast.connect(site.url, **site.options(30)) as queue, ThreadPoolExecutor(1) as other:
+        CALLS["flush"](queue)
+        flushes = [other.submit(CALLS["flush"], queue).result(SECONDS) for _ in interrupt_each_line()]
+    assert len(flushes) > 10
 
 
 FAILING = {
