@@ -217,15 +217,30 @@ async def refill(queue, published, seen):
         published += await queue.publish_many([(f"g/{n}", [n]) for n in more], atomic=True)
 
 
+def unhandled(place, seen, condition):
+    """Return the group and the turn of each such message that has been claimed, but has reached no handler."""
+    tables = f"{place.table('messages')} JOIN {place.table('groups')} g USING(group_id)"
+    rows = place.sql(f"SELECT group_id, g.turn FROM {tables} WHERE last_claimed_at>0 AND {condition}")
+    return {(group, turn) for group, turn in rows if int(group[2:]) not in seen}
+
+
+def are_back(place, seen, fence, how):
+    if how != "blocked loop":
+        return len(place.held()) == 10
+    # It can neither save its outcomes nor read a reply, and a claim on its way may take the same messages again.
+    return len(unhandled(place, seen, f"locked_by NOTNULL AND g.turn={fence}")) < 10
+
+
 @pytest.mark.parametrize("how", ["await", "thread", "blocked loop"])
 def test_held_messages_go_back_when_handlers_turn_slow(place, how):
     """They have used no attempt, and they are next in line."""
-    worker, claims, seen, published = place.worker(), Claims(), set(), []
+    worker, claims, seen, published, slow_fences = place.worker(), Claims(), set(), [], []
     is_slow, may_end = threading.Event(), threading.Event()
 
     def must_wait(event, ctx):
         """The first slow message is the first one of a large claim."""
         if claims.sizes and ctx.fence not in claims.sizes and claims.sizes[max(claims.sizes)] > 60:
+            slow_fences.append(ctx.fence)
             is_slow.set()
         claims.note(ctx)
         seen.add(event[0])
@@ -254,16 +269,11 @@ def test_held_messages_go_back_when_handlers_turn_slow(place, how):
         try:
             async with place.connect() as queue:
                 await until(lambda: has_turned_slow(queue), "the first slow call")
-                held = max(seen) + 15
-
-                def is_back():
-                    groups = [group for group, _ in place.held()]
-                    # A blocked loop can neither save its outcomes nor see the reply to its last claim.
-                    return f"g/{held}" not in groups and (len(groups) == 10 or how == "blocked loop")
-
-                await until(is_back, "the held messages to go back")
-                leases = await queue.claim_many(limit=30)
-                assert {lease.attempts for lease in leases} == {1} and held in [lease.event[0] for lease in leases]
+                await until(lambda: are_back(place, seen, slow_fences[0], how), "the held messages to go back")
+                returned = unhandled(place, seen, "locked_by ISNULL")
+                leases = await queue.claim_many(limit=min(len(returned) + 15, 1000))
+                assert {lease.attempts for lease in leases} == {1} and not unhandled(place, seen, "attempts>1")
+                assert returned.isdisjoint(unhandled(place, seen, "locked_by ISNULL"))
         finally:
             worker.stop()
             may_end.set()
