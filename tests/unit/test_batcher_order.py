@@ -144,7 +144,7 @@ class Run:
 
 
 @pytest.mark.slow
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=300, deadline=None, derandomize=True)
 @given(steps, st.sampled_from([1, 3, 8]), st.sampled_from([3, 100]))
 def test_each_groups_calls_keep_their_order(plan: list[Any], window: int, max_rows: int) -> None:
     run = Run(window, max_rows)

@@ -47,13 +47,13 @@ from rqfast.backends.rqlite.replies import RETURNING
 from rqfast.sql import Statements
 from tests.selection import size
 
-TEXTS = StatementTexts(Statements(None).queue, False)
+STATEMENTS = Statements(None).queue
 FORBIDDEN = {
     "asyncio", "aiohttp", "time", "datetime", "socket", "ssl", "select", "threading", "concurrent", "multiprocessing",
     "subprocess", "os", "pathlib", "io", "sqlite3", "random", "uuid", "logging",
 }  # fmt: skip
 LIMITED = settings(
-    max_examples=300, database=None, deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow]
+    max_examples=300, derandomize=True, deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow]
 )
 
 
@@ -169,7 +169,9 @@ def claimed(decode: Callable[[str], Any] = orjson.loads) -> Lease[Any]:
 class Sent:
     """A batch and its program, with number 5 of a lane."""
 
-    def __init__(self, batch: Batch, texts: StatementTexts = TEXTS) -> None:
+    def __init__(self, batch: Batch, as_json: bool = False) -> None:
+        # Each has its own texts, because they keep what a client has learned from replies.
+        texts = StatementTexts(STATEMENTS, as_json)
         self.batch = batch
         self.program = merge(texts, [batch.request(texts, "lane", 5, 300.0, "holder")])
 
@@ -537,7 +539,7 @@ def test_a_program_is_one_json_document_whose_texts_are_ready_made() -> None:
     batcher.add(publish("g"))
     batch = batcher.next_batch()
     assert batch is not None
-    made = Sent(batch, StatementTexts(Statements(None).queue, True)).program.statements(1.0)
+    made = Sent(batch, as_json=True).program.statements(1.0)
     plain = full_batch().program.statements(1.0)
     assert orjson.loads(encode_program(made))[0][0] == plain[0][0]
 

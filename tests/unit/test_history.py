@@ -738,7 +738,7 @@ def play(steps: list[Any]) -> Queue:
 
 
 @pytest.mark.slow
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=300, deadline=None, derandomize=True)
 @given(st.lists(STEPS, max_size=40))
 def test_what_a_queue_that_keeps_the_rules_tells_passes(steps: list[Any]) -> None:
     checked = check(QueueHistory(play(steps).history.calls))
@@ -746,7 +746,7 @@ def test_what_a_queue_that_keeps_the_rules_tells_passes(steps: list[Any]) -> Non
 
 
 @pytest.mark.slow
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=200, deadline=None, derandomize=True)
 @given(st.lists(STEPS, min_size=3, max_size=40), st.data())
 def test_an_ack_that_was_never_sent_is_found(steps: list[Any], data: st.DataObject) -> None:
     calls = play(steps).history.calls

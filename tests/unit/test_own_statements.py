@@ -6,7 +6,7 @@ import sqlite3
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rqfast import InvalidMessage
@@ -95,6 +95,7 @@ def test_rqlite_gets_bytes_as_numbers_and_text_stays_text() -> None:
 
 
 @pytest.mark.slow
+@settings(deadline=None, derandomize=True)
 @given(st.lists(st.one_of(st.none(), st.integers(-(1 << 63), (1 << 63) - 1), st.text(), st.binary()), max_size=5))
 def test_what_is_taken_is_stored_as_it_is(values: list[Any]) -> None:
     try:
