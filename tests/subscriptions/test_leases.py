@@ -16,8 +16,12 @@ from tests.subscriptions.place import SECONDS, Place, run, serving, until
 
 # Long enough never to end in a test.
 LONG = 60.0
-# A worker has half of this time to extend a lease, also on a busy machine.
-SHORT = 2.0
+
+
+def visibility_of(place: Place, kind: str = "") -> float:
+    """Return a short visibility. Three nodes, each with its own disk, need longer to commit on a two-core machine.
+    So does a dev server that shares the interpreter with a busy handler."""
+    return 1.5 if place.engine == "three nodes" or kind == "busy" else 0.5
 
 
 def rest(kind: str, seconds: float) -> None:
@@ -34,12 +38,13 @@ def rest(kind: str, seconds: float) -> None:
 @pytest.mark.parametrize("kind", ["plain", "busy", "async"])
 def test_a_handler_of_three_leases_keeps_its_message(place: Place, kind: str) -> None:
     async def scenario() -> None:
+        visibility = visibility_of(place, kind)
         seen: list[tuple[str, int]] = []
 
         def declare(worker: Worker) -> None:
             def plain(number: int, ctx: Context) -> None:
                 seen.append((worker.name, ctx.attempt))
-                rest(kind, 3 * SHORT)
+                rest(kind, 3 * visibility)
                 assert not ctx.lease_lost
 
             async def blocking(number: int, ctx: Context) -> None:
@@ -48,7 +53,7 @@ def test_a_handler_of_three_leases_keeps_its_message(place: Place, kind: str) ->
 
             worker.subscriber(group="crm", name="crm")(blocking if kind == "async" else plain)
 
-        workers = [place.worker(name=name, visibility=SHORT) for name in ("one", "two")]
+        workers = [place.worker(name=name, visibility=visibility) for name in ("one", "two")]
         for worker in workers:
             declare(worker)
         async with place.connect() as transport:
@@ -75,7 +80,7 @@ def test_a_lost_lease_cancels_an_async_handler(place: Place) -> None:
     async def scenario() -> None:
         seen: list[int] = []
         cancelled: list[bool] = []
-        worker = place.worker(visibility=SHORT, concurrency=1)
+        worker = place.worker(visibility=visibility_of(place), concurrency=1)
 
         @worker.subscriber(group="crm")
         async def handle(number: int, ctx: Context) -> None:
@@ -103,7 +108,7 @@ def test_a_plain_handler_sees_that_its_lease_was_lost(place: Place) -> None:
     async def scenario() -> None:
         seen: list[int] = []
         flags: list[bool] = []
-        worker = place.worker(visibility=SHORT, concurrency=1)
+        worker = place.worker(visibility=visibility_of(place), concurrency=1)
 
         @worker.subscriber(group="crm")
         def handle(number: int, ctx: Context) -> Ack:
@@ -138,7 +143,7 @@ def test_a_plain_handler_that_hangs_is_told_when_its_lease_is_lost(
 
     async def scenario() -> None:
         seen: list[int] = []
-        worker = embedded_place.worker(visibility=SHORT, concurrency=2)
+        worker = embedded_place.worker(visibility=visibility_of(embedded_place), concurrency=2)
 
         @worker.subscriber(group="crm", name="crm")
         def handle(number: int, ctx: Context) -> None:
@@ -174,7 +179,7 @@ def test_another_worker_handles_a_message_whose_lease_was_lost(place: Place) -> 
     async def scenario() -> None:
         seen: list[tuple[str, int]] = []
         over = asyncio.Event()
-        workers = [place.worker(name=name, visibility=SHORT, concurrency=1) for name in ("one", "two")]
+        workers = [place.worker(name=name, visibility=visibility_of(place), concurrency=1) for name in ("one", "two")]
 
         def declare(worker: Worker) -> None:
             @worker.subscriber(group="crm", name="crm")
@@ -298,7 +303,8 @@ def test_serve_raises_an_error_if_other_code_cancels_the_whole_run(place: Place)
 @pytest.mark.slow
 def test_an_ack_under_way_does_not_count_as_a_lost_lease(place: Place) -> None:
     async def scenario() -> None:
-        worker = place.worker(visibility=SHORT, concurrency=2)
+        visibility = visibility_of(place)
+        worker = place.worker(visibility=visibility, concurrency=2)
         over = asyncio.Event()
 
         @worker.subscriber(group="quick")
@@ -311,7 +317,7 @@ def test_an_ack_under_way_does_not_count_as_a_lost_lease(place: Place) -> None:
             over.clear()
             # The other ack has been sent, but the blocked loop cannot read the reply.
             await asyncio.sleep(0.001 * number)
-            rest("sleep", SHORT)
+            rest("sleep", visibility)
 
         async with serving(worker):
             for n in range(3):

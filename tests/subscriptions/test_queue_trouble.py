@@ -55,7 +55,7 @@ class Outage:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("timeout", [None, 3])
+@pytest.mark.parametrize("timeout", [None, 0.6])
 @pytest.mark.parametrize("call", ["step", "second step", "sleep", "extend", "publish", "publish in a group"])
 def test_an_outage_is_no_failure_of_the_handler(tmp_path, call, timeout):
     outage, steps = Outage(tmp_path), []
@@ -75,7 +75,7 @@ def test_an_outage_is_no_failure_of_the_handler(tmp_path, call, timeout):
             await getattr(ctx, call)(0.01 if call == "sleep" else 30)
         await ctx.step("charge", steps.append, ctx.attempt)
 
-    counts = run(outage.play([("a", 1)], lambda: worker.counts.handled, 5.0 if timeout else 1.0))
+    counts = run(outage.play([("a", 1)], lambda: worker.counts.handled))
     assert (counts.acked, counts.dead, steps) == (1, 0, [1])
 
 

@@ -165,14 +165,14 @@ def test_concurrent_extensions_keep_the_lease(place: Place, token: bool) -> None
     jobs.add("a")
 
     async def scenario() -> None:
-        worker = place.worker(visibility=2.4)
+        worker = place.worker(visibility=0.6)
 
         @worker.subscriber(jobs.box(token))
         async def handle(payload: Any, ctx: Context) -> None:
-            end = time.monotonic() + 6
+            end = time.monotonic() + 1.5
             while time.monotonic() < end:
                 # Short, so the worker's own extensions come between.
-                extended: Any = (ctx.extend(1.2), ctx.extend(1.25))
+                extended: Any = (ctx.extend(0.3), ctx.extend(0.35))
                 await asyncio.gather(*extended)
 
         async with serving(worker):

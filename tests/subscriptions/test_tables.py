@@ -531,12 +531,12 @@ def test_a_handler_that_blocks_the_loop_for_three_leases_keeps_its_row(tables: T
 
     async def scenario() -> None:
         attempts: list[int] = []
-        worker = tables.worker(ddl, visibility=2, concurrency=2)
+        worker = tables.worker(ddl, visibility=0.5, concurrency=2)
 
         @worker.subscriber(tables.full() if ddl is FULL else tables.bare(fifo_group="target"))
         async def handle(payload: int, ctx: Context) -> None:
             attempts.append(ctx.attempt)
-            time.sleep(6.4)  # noqa: ASYNC251 - what must not be done
+            time.sleep(1.6)  # noqa: ASYNC251 - what must not be done
 
         async with serving(worker):
             tables.insert({"target": "a", "payload": "1"})
