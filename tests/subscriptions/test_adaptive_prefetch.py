@@ -218,7 +218,7 @@ async def refill(queue, published, seen):
 
 
 def unhandled(place, seen, condition):
-    """Return the group and the turn of each such message that has been claimed, but has reached no handler."""
+    """Return the group and turn of each message that was claimed, has reached no handler, and meets the condition."""
     tables = f"{place.table('messages')} JOIN {place.table('groups')} g USING(group_id)"
     rows = place.sql(f"SELECT group_id, g.turn FROM {tables} WHERE last_claimed_at>0 AND {condition}")
     return {(group, turn) for group, turn in rows if int(group[2:]) not in seen}
@@ -227,7 +227,7 @@ def unhandled(place, seen, condition):
 def are_back(place, seen, fence, how):
     if how != "blocked loop":
         return len(place.held()) == 10
-    # It can neither save its outcomes nor read a reply, and a claim on its way may take the same messages again.
+    # A blocked loop cannot save outcomes or read replies. A claim on its way may take the same messages again.
     return len(unhandled(place, seen, f"locked_by NOTNULL AND g.turn={fence}")) < 10
 
 
