@@ -24,6 +24,7 @@ from .reading.messages import MessageFormat, describe_json_error
 from .reading.reader import Format, Reader
 from .reading.records import MAX_RECORD, TOO_LARGE
 from .reading.source import Source
+from .reading.table_records import BytesAs
 from .records import RecordPublisher, check_records, print_checked
 from .rejects import Rejects
 
@@ -105,6 +106,10 @@ def publish(
         Path | None,
         typer.Option(help="Write bad records to this file, with their line and cause, and continue.", metavar="FILE"),
     ] = None,
+    bytes_as: Annotated[
+        BytesAs | None,
+        typer.Option("--bytes", help="Store the bytes in Parquet and Feather as UTF-8 text, or as Base64."),
+    ] = None,
 ) -> None:
     """Publish one message and print its id. Without GROUP, publish one message per record of --file or stdin.
 
@@ -130,10 +135,8 @@ def publish(
     }
     _check_encoding(encoding)
     if group is not None:
-        if skip or any(
-            one is not None
-            for one in (file, file_format, delimiter, quoting, group_field, key_field, dedup_field, resume, reject)
-        ):
+        reading = (file, file_format, delimiter, quoting, bytes_as, group_field, key_field, dedup_field)
+        if skip or any(one is not None for one in (*reading, resume, reject)):
             raise InvalidUsage("GROUP publishes a single message; omit it to publish lines")
         if if_waiting is not None and key is None:
             raise InvalidUsage("--if-waiting needs --key")
@@ -160,7 +163,7 @@ def publish(
         Source(None if str(file) == STDIN else file, encoding) as source,
         nullcontext() if reject is None else Rejects(reject, (file, resume, Path(url or ""))) as rejects,
     ):
-        reader = Reader(source, file_format, delimiter, group_field, quoting, key_field, dedup_field, skip)
+        reader = Reader(source, file_format, delimiter, group_field, quoting, key_field, dedup_field, skip, bytes_as)
         checkpoint = Checkpoint.load(resume, source.name)
         checkpoint.lines, checkpoint.is_read_only = checkpoint.lines or skip, dry_run
         run = None if resume is None else checkpoint.run

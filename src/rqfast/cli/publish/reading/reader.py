@@ -16,7 +16,7 @@ from .footer import refuse_totals, warn_of_footer
 from .json_records import read_json, read_json_lines
 from .records import MAX_RECORD, Chunk, InvalidRecord
 from .source import Source
-from .table_records import NAMES, TableFile
+from .table_records import NAMES, BytesAs, TableFile
 
 Format = Literal["jsonl", "json", "csv", "tsv", "parquet", "feather"]
 
@@ -29,6 +29,7 @@ class Reader:
         group_field, key_field, dedup_field: The fields of the payload with these ids. Without the first, a record is a
             whole message.
         skip: The option --skip. It can tell which line has the header.
+        bytes_as: The option --bytes. Only tables can have bytes.
     """
 
     source: Source
@@ -39,6 +40,7 @@ class Reader:
     key_field: str | None = None
     dedup_field: str | None = None
     skip: int = 0
+    bytes_as: BytesAs | None = None
     _table: TableFile | None = field(default=None, init=False)
 
     @property
@@ -79,7 +81,7 @@ class Reader:
         if self.format in NAMES:
             if self.group_field is None:
                 raise ConfigError(f"{NAMES[self.format]} needs --group-field to name the column of the groups")
-            self._table = TableFile(self.source, self.format, self.fields)
+            self._table = TableFile(self.source, self.format, self.fields, self.bytes_as)
             return self._table.chunks()
         blocks = self.source.blocks()
         is_guessed = self.format is None

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator, Sequence
 from importlib.util import find_spec
 from itertools import count
-from typing import IO, Any
+from typing import IO, Any, Literal
 
 from ...._core import row_json
 from ....errors import ConfigError
@@ -16,6 +16,8 @@ from ....tables.pieces import Piece
 from ....text import listed
 from .records import Chunk, Record, spellings
 from .source import CorruptInput, Source
+
+BytesAs = Literal["text", "base64"]
 
 NAMES = {"parquet": "a Parquet file", "feather": "an Arrow (Feather) file"}
 # Without a buffer, pyarrow reads a whole row group at once.
@@ -32,8 +34,9 @@ class TableFile:
         share: The part of the rows that was read, from 0 to 1.
     """
 
-    def __init__(self, source: Source, format_name: str, fields: Sequence[str]) -> None:
+    def __init__(self, source: Source, format_name: str, fields: Sequence[str], bytes_as: BytesAs | None) -> None:
         self._source, self._format, self._fields = source, format_name, fields
+        self._bytes_as = bytes_as
         self._rows = 0
         self.share = 0.0
 
