@@ -23,7 +23,7 @@ cdef uint64_t _add_text(uint64_t digest, str text) except? 0:
 
 
 cdef str _digest_text(uint64_t digest):
-    return f"{digest:016x}"
+    return f"{digest:016x}" if digest else ""
 
 
 @cython.final
@@ -33,28 +33,48 @@ cdef class Bookmark:
     Args:
         skipped, stored: how many rows the queue has, and their digest. It is "" if there are none.
         step, prune: the statements `import_step` and `import_prune`.
+
+    Attributes:
+        position: how many rows were read. A caller adds those that get no message.
     """
 
     cdef readonly str name
     cdef readonly Py_ssize_t skipped
-    cdef str stored
+    cdef public Py_ssize_t position
     cdef str step
     cdef str prune
+    # The queue's digest at the start, and after all rows that were taken. 0 means that it has none.
+    cdef uint64_t stored
+    cdef uint64_t expected
     # The digest of the rows that were read.
     cdef uint64_t read
 
     def __init__(self, str name not None, Py_ssize_t skipped, str stored not None, str step not None, str prune not None):
         self.name = name
         self.skipped = skipped
-        self.stored = stored
+        self.stored = self.expected = int(stored or "0", 16)
         self.step = step
         self.prune = prune
         self.read = FNV_OFFSET
 
     @property
+    def exists(self):
+        """True if the queue knew the name."""
+        return self.stored != 0
+
+    @property
     def matches(self):
         """True if the rows that were read are those that the queue has."""
-        return self.stored == _digest_text(self.read)
+        return self.stored == self.read
+
+    def seek(self, Py_ssize_t position, uint64_t digest):
+        """Continue after this many rows with this digest, for a caller that skips and compares them itself."""
+        self.skipped, self.position, self.read = 0, position, digest
+
+    def save(self):
+        """Return a transaction without messages that stores the position and the digest."""
+        earlier, self.expected = self.expected, self.read
+        return Transaction([], [], self._move(earlier, self.position, self.read))
 
     cpdef bint has_moved(self, error) except -1:
         """Return True if this error means that somebody else has changed the stored position."""
@@ -70,16 +90,24 @@ cdef class Bookmark:
                 call.if_waiting, str(round(call.delay * 1000)), str(round(call.expires * 1000)))
             digest = _add_text(digest, _json(options))
         self.read = _add_field(digest, b"", 0)
+        self.position += 1
         return 0
+
+    cdef void _take(self, Publish call) noexcept:
+        # Note that the row that was read last will be sent.
+        call.pos, call.earlier_digest, call.digest = self.position, self.expected, self.read
+        self.expected = self.read
+
+    cdef list _move(self, uint64_t earlier, Py_ssize_t position, uint64_t digest):
+        step = _json([self.name, _digest_text(earlier), position, _digest_text(digest)])
+        statements = [(IMPORT_STEP, [self.step, step])]
+        if earlier == self.stored:
+            statements.append(("import_prune", [self.prune]))
+        return statements
 
     cdef Transaction _chunk(self, list rows, Py_ssize_t size):
         # Return the transaction for consecutive rows with this many bytes.
         cdef Publish first = rows[0], last = rows[-1]
-        cdef bint is_first = first.pos == self.skipped + 1
-        earlier = self.stored if is_first else _digest_text(first.earlier_digest)
-        statements = [(IMPORT_STEP, [self.step, _json([self.name, earlier, last.pos, _digest_text(last.digest)])])]
-        if is_first:
-            statements.append(("import_prune", [self.prune]))
-        cdef Transaction chunk = Transaction([], rows, statements)
+        cdef Transaction chunk = Transaction([], rows, self._move(first.earlier_digest, last.pos, last.digest))
         chunk.stream, chunk.size = first.stream, size
         return chunk

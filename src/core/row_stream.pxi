@@ -119,20 +119,18 @@ cdef class RowStream(Stream):
 
     cdef bint _put(self, object row) except -1:
         cdef Publish call
-        cdef uint64_t earlier
         if self.bookmark is None:
             call = self._message(row if self.add_headers is None else self.add_headers(row))
         else:
             # The headers of hooks, such as the id of a trace, differ from run to run.
             call = self._message(row)
-            earlier = self.bookmark.read
             self.bookmark._read(call)
             if self.taken < self.bookmark.skipped:
                 self.taken += 1
                 return self.taken == self.bookmark.skipped or self.taken % self.max_rows == 0
             if self.add_headers is not None:
                 call = self._message(self.add_headers(row))
-            call.earlier_digest, call.digest = earlier, self.bookmark.read
+            self.bookmark._take(call)
         if self.compress:
             # The digest has the plain event, so an import can continue with or without the option.
             call.compress()
@@ -142,7 +140,6 @@ cdef class RowStream(Stream):
         if self.streams.is_closed:
             raise Closed("this transport was closed")
         self.taken += 1
-        call.pos = self.taken
         self._add(call)
         self.unsent.append(call)
         self.chunk_rows += 1

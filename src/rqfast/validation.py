@@ -195,12 +195,16 @@ def validate_exclusive(statements: Any) -> None:
         )
 
 
-def validate_publish_many(atomic: Any, statements: Any, resume: Any, progress: Any) -> None:
+def validate_publish_many(atomic: Any, statements: Any, resume: Any, progress: Any, trust_position: Any) -> None:
     """Raise an error if the options of a `publish_many` do not go together."""
     if statements and not atomic:
         raise InvalidMessage("with_statements= needs atomic=True", "with_statements")
     if atomic and resume is not None:
         raise InvalidMessage("pass either atomic=True or resume=, not both", "resume")
+    if not isinstance(trust_position, bool):
+        raise TypeError(f"trust_position must be True or False, got {type(trust_position).__name__}")
+    if trust_position and resume is None:
+        raise InvalidMessage("trust_position=True needs resume=", "trust_position")
     if inspect.iscoroutinefunction(progress):
         raise TypeError("progress must be a plain function, got an async one")
     if progress is not None and not callable(progress):

@@ -113,6 +113,24 @@ def test_a_changed_input_is_refused_before_anything_is_sent(site, connect):
     assert site.count() == 3
 
 
+@pytest.mark.parametrize("new", [0, 2])
+def test_a_trusted_position_takes_rows_that_are_spelled_differently(site, connect, new):
+    def floats(count):
+        return [(group, float(n)) for group, n in rows(count)]
+
+    queue = connect(timeout=30)
+    queue.publish_many(rows(5), resume="a")
+    with pytest.raises(InvalidMessage, match=r"pandas write 1\.0.*a set changes.*trust_position=True"):
+        queue.publish_many(floats(5 + new), resume="a")
+    with pytest.raises(InvalidMessage, match="has only 4"):
+        queue.publish_many(floats(4), resume="a", trust_position=True)
+    assert len(queue.publish_many(floats(5 + new), resume="a", trust_position=True)) == new
+    with pytest.raises(InvalidMessage, match="differ now"):
+        queue.publish_many(rows(9), resume="a")
+    queue.publish_many(floats(9), resume="a")
+    check_stored(site, 9)
+
+
 def test_the_stored_digest_never_changes(tmp_path):
     """Imports that an earlier version has begun must continue."""
     full = Message("ü", [1], 2, rank=-1, delay=1.5, headers={"a": 1}, dedup_id="d", key="k", expires=60)
@@ -211,6 +229,8 @@ def test_the_command_lists_and_forgets_names(tmp_path):
         ({"resume": ""}, InvalidMessage),
         ({"resume": True}, TypeError),
         ({"resume": "a", "atomic": True}, InvalidMessage),
+        ({"trust_position": True}, InvalidMessage),
+        ({"trust_position": "no", "resume": "a"}, TypeError),
         ({"progress": 1}, TypeError),
         ({"progress": asyncio.sleep}, TypeError),
     ],

@@ -211,6 +211,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         with_statements: Iterable[Sequence[Any]] = (),
         resume: str | None = None,
         progress: Callable[[int], object] | None = None,
+        trust_position: bool = False,
     ) -> CallFuture[array[int]]: ...
     @overload
     def publish_many(
@@ -224,6 +225,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         group: RowField,
         key: RowField | None = None,
         dedup_id: RowField | None = None,
+        trust_position: bool = False,
     ) -> CallFuture[array[int]]: ...
     def publish_many(
         self,
@@ -236,20 +238,21 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         group: RowField | None = None,
         key: RowField | None = None,
         dedup_id: RowField | None = None,
+        trust_position: bool = False,
     ) -> CallFuture[array[int]]:
         """See `Transport.publish_many`. It also accepts async iterables and cursors. Use one for a source that waits.
 
         If it is cancelled, a note of the `CancelledError` says how many rows are stored.
         """
         with self._hooks.many() if self._hooks else UNOBSERVED as sending:
-            validation.validate_publish_many(atomic, with_statements, resume, progress)
+            validation.validate_publish_many(atomic, with_statements, resume, progress, trust_position)
             iterable = self._operations.items(iterable, group, key, dedup_id)
             if atomic:
                 return sending.follow(self._publish_atomic(sending.messages(iterable), with_statements, progress))
             dispatcher, outgoing = self._dispatcher, self._outgoing
             loop = dispatcher.check_loop()
             stream = self._operations.row_stream(outgoing, sending.add_headers)
-            feed = RowFeed(stream, outgoing, dispatcher, self._operations.resume(resume), progress)
+            feed = RowFeed(stream, outgoing, dispatcher, self._operations.resume(resume, trust_position), progress)
             work = publish_rows_async(
                 feed,
                 start_rows(feed, iterable),

@@ -138,19 +138,23 @@ class OperationFactory:
         stream.add_headers, stream.compress = add_headers, self._compress
         return stream
 
-    def resume(self, name: Any) -> Resume | None:
+    def resume(self, name: Any, trust_position: bool = False) -> Resume | None:
         """Return what a `publish_many` needs for `resume=`."""
         if name is None:
             return None
-        name, texts = _core.check_id(name, "resume"), self.queue.statements.operate
-        names = _core.dump_json([name]).decode()
+        name = _core.check_id(name, "resume")
+        return Resume(name, self.read_bookmark(name), trust_position)
 
+    def bookmark(self, name: str, stored: int = 0, digest: str = "") -> _core.Bookmark:
+        texts = self.queue.statements.operate
+        return _core.Bookmark(name, stored, digest, texts["import_step"], texts["import_prune"])
+
+    def read_bookmark(self, name: str) -> Query[_core.Bookmark]:
         def bookmark(rows: list[Rows]) -> _core.Bookmark:
-            stored, digest = rows[0][0] if rows[0] else (0, "")
-            return _core.Bookmark(name, stored, digest, texts["import_step"], texts["import_prune"])
+            return self.bookmark(name, *rows[0][0]) if rows[0] else self.bookmark(name)
 
-        read = Query(["import_read"], [[texts["import_read"], self.queue.now(), names]], bookmark, follows_writes=True)
-        return Resume(name, read, lambda: _core.Transaction([], [], [("import_touch", [texts["import_touch"], names])]))
+        statement = [self.queue.statements.operate["import_read"], self.queue.now(), _core.dump_json([name]).decode()]
+        return Query(["import_read"], [statement], bookmark, follows_writes=True)
 
     def atomic(self, items: Iterable[Any], with_statements: Any) -> _core.Transaction:
         """Create a transaction of messages and user statements. They must fit into one request."""

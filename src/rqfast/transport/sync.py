@@ -269,6 +269,7 @@ class Transport(Generic[T], metaclass=TransportType):
         with_statements: Iterable[Sequence[Any]] = (),
         resume: str | None = None,
         progress: Callable[[int], object] | None = None,
+        trust_position: bool = False,
     ) -> array[int]: ...
     @overload
     def publish_many(
@@ -282,6 +283,7 @@ class Transport(Generic[T], metaclass=TransportType):
         group: RowField,
         key: RowField | None = None,
         dedup_id: RowField | None = None,
+        trust_position: bool = False,
     ) -> array[int]: ...
     def publish_many(
         self,
@@ -294,6 +296,7 @@ class Transport(Generic[T], metaclass=TransportType):
         group: RowField | None = None,
         key: RowField | None = None,
         dedup_id: RowField | None = None,
+        trust_position: bool = False,
     ) -> array[int]:
         """Publish messages in order and return their ids, as an array of type 'q'.
 
@@ -315,6 +318,8 @@ class Transport(Generic[T], metaclass=TransportType):
                 text, a whole number or a UUID.
             key: Only with `group`. It gives the key of a row in the same way.
             dedup_id: Only with `group`. It gives the deduplication id of a row in the same way.
+            trust_position: Only with `resume`. Skip the stored number of rows without comparing them. Later calls
+                compare with this input.
 
         Raises:
             PublishIncomplete: It stopped half-way. The error says which messages were published, and its
@@ -326,13 +331,14 @@ class Transport(Generic[T], metaclass=TransportType):
             >>> t.publish_many(frame, group="customer_id", key="order_id")
         """
         with self._hooks.many() if self._hooks else UNOBSERVED as sending:
-            validation.validate_publish_many(atomic, with_statements, resume, progress)
+            validation.validate_publish_many(atomic, with_statements, resume, progress, trust_position)
             iterable = self._operations.items(iterable, group, key, dedup_id)
             if atomic:
                 return sending.done(
                     reported(self._publish_atomic(sending.messages(iterable), with_statements), progress)
                 )
-            return sending.done(self._publish_rows(self._row_feed(sending, resume, progress), iterable))
+            feed = self._row_feed(sending, resume, progress, trust_position)
+            return sending.done(self._publish_rows(feed, iterable))
 
     def _publish_atomic(self, messages: Iterable[PublishItem], with_statements: Any) -> array[int]:
         transaction = self._operations.atomic(messages, with_statements)
@@ -342,7 +348,11 @@ class Transport(Generic[T], metaclass=TransportType):
         return seqs_or_raise(self._dispatcher.wait(self._submit_all(transaction.publishes, transaction)))
 
     def _row_feed(
-        self, sending: PublishCall = UNOBSERVED, resume: Any = None, progress: Callable[[int], object] | None = None
+        self,
+        sending: PublishCall = UNOBSERVED,
+        resume: Any = None,
+        progress: Callable[[int], object] | None = None,
+        trust_position: bool = False,
     ) -> RowFeed:
         refusal = None
         try:
@@ -352,7 +362,7 @@ class Transport(Generic[T], metaclass=TransportType):
             refusal = error
         outgoing = self._dispatcher.outgoing
         stream = self._operations.row_stream(outgoing, sending.add_headers)
-        feed = RowFeed(stream, outgoing, self._dispatcher, self._operations.resume(resume), progress)
+        feed = RowFeed(stream, outgoing, self._dispatcher, self._operations.resume(resume, trust_position), progress)
         if refusal is not None:
             feed.stop(refusal)
         return feed

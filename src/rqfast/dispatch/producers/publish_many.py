@@ -43,11 +43,11 @@ class Sender(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Resume:
-    """The name of an import, and how to read its bookmark and to note that it was used."""
+    """The name of an import, how to read its bookmark, and whether its stored rows may differ from the input."""
 
     name: str
     read: Query[Bookmark]
-    touch: Callable[[], Transaction]
+    trusts_position: bool
 
 
 class RowFeed:
@@ -123,10 +123,12 @@ class RowFeed:
         bookmark, taken = self.stream.bookmark, self.stream.taken
         if bookmark is None or not self._skipped or taken > self._skipped or self._error is not None:
             return
-        if taken == self._skipped and not bookmark.matches:
+        if taken == self._skipped and not bookmark.matches and not (self.resume and self.resume.trusts_position):
             self._refuse(
                 "the first rows differ now. Pass the whole input from its start. Other likely causes are the current "
-                "time or a random id in a row, and rows in another order, as from a query without ORDER BY"
+                "time or a random id in a row, and rows in another order, as from a query without ORDER BY. Equal "
+                "rows can also be spelled differently: one empty cell makes pandas write 1.0 for each 1 of its column, "
+                "and a set changes its order between processes. If the rows are the same, pass trust_position=True"
             )
         elif taken < self._skipped and not self._has_more:
             self._refuse(f"the input has only {taken:,}. Pass the whole input from its start, not only the rest")
@@ -189,10 +191,10 @@ class RowFeed:
 
     # -- the end ----------------------------------------------------------------------------------------------
 
-    @property
-    def must_touch(self) -> bool:
-        """Whether an import has ended well without a new row. Its name was used all the same."""
-        return self._error is None and 0 < self._skipped == self.stream.taken
+    def touch(self) -> Transaction | None:
+        """Return the write that keeps the name and the digest of an import that has ended well without a new row."""
+        bookmark = self.stream.bookmark
+        return bookmark.save() if bookmark and self._error is None and 0 < self._skipped == self.stream.taken else None
 
     def note(self, interrupt: BaseException) -> None:
         """End the stream, and add to an interrupt how many rows are stored."""
@@ -209,10 +211,7 @@ class RowFeed:
             return self.stream.seqs
         bookmark = self.stream.bookmark
         if bookmark is not None and bookmark.has_moved(cause):
-            cause = RqfastError(
-                f"another import with the name {bookmark.name!r} is running, or the name was forgotten meanwhile; no "
-                "row was published twice. Run one import at a time"
-            )
+            cause = another_import(bookmark.name)
         advice = "" if self.resume is None else "; the same call continues after the stored rows, without duplicates"
         text = f"publish_many stopped: {self._status()}{advice}; the cause: {cause}"
         raise PublishIncomplete(text, self.stream.seqs, self.stored, self.stream.unknown) from cause
@@ -228,6 +227,14 @@ class RowFeed:
         unknown = self.stream.unknown
         maybe = f", and {unknown} of the others may have been" if unknown else ""
         return f"the first {self.stored} messages were published{maybe}"
+
+
+def another_import(name: str) -> RqfastError:
+    """Return the error for an import whose position somebody else has changed."""
+    return RqfastError(
+        f"another import with the name {name!r} is running, or the name was forgotten meanwhile; no row was published "
+        "twice. Run one import at a time"
+    )
 
 
 def _iterator(rows: Any) -> Iterator[Any]:
@@ -257,9 +264,9 @@ def publish_rows(
             feed.fill(items)
             run(feed.after_chunk())
         run(feed.finish())
-        if feed.resume is not None and feed.must_touch:
+        if (touch := feed.touch()) is not None:
             try:
-                write(feed.resume.touch())
+                write(touch)
             except RqfastError as error:
                 feed.stop(error)
     except BaseException as interrupt:
@@ -309,9 +316,9 @@ async def publish_rows_async(
         elif feed.wants_rows:
             await _take_all(feed, items, outgoing)
         await outgoing.run(feed.finish())
-        if feed.resume is not None and feed.must_touch:
+        if (touch := feed.touch()) is not None:
             try:
-                await write(feed.resume.touch())
+                await write(touch)
             except RqfastError as error:
                 feed.stop(error)
     except GeneratorExit:

@@ -1,5 +1,5 @@
--- The positions of imports, which are calls of publish_many(resume=). An import sends its writes like statements of a
--- user, so their parameters are a plain ?.
+-- The positions of imports, which are calls of publish_many(resume=) or runs of rqfast publish --resume. An import
+-- sends its writes like statements of a user, so their parameters are a plain ?.
 
 -- fragment: IMPORT_SECONDS
 -- A name is kept for 30 days after its last use.
@@ -26,10 +26,6 @@ SELECT
     step->>{import.digest},
     {t}
 FROM (SELECT ? AS step)
-
--- name: import_touch
--- An import without new rows has used its name too.
-UPDATE {imports} SET used_at={t} WHERE name=?->>{import.name}
 
 -- fragment: old_imports
 FROM {imports} p INDEXED BY {i_used} WHERE p.used_at<={x}-{IMPORT_SECONDS}
