@@ -27,6 +27,7 @@ ON_FILES_TOO = True
 GROUPS = 1000
 GOALS = {"JSON Lines": 0.6, "a JSON array": None, "CSV": 0.4}
 MAX_GROWTH = 1.2
+RESUME_GOAL = 0.8
 OBJECT = f'{{"g":"%s","number":%d,"text":"{TEXT}"}}'
 # The start, a record, what is between two records, and the end.
 FORMATS = {
@@ -54,7 +55,7 @@ def text_of(form: str, work: Work) -> Iterator[str]:
     yield end
 
 
-def publish_file(server: Server, folder: Path, form: str, messages: int) -> tuple[Cost, float]:
+def publish_file(server: Server, folder: Path, form: str, messages: int, *options: str) -> tuple[Cost, float]:
     """Return the cost and the peak memory in MiB. As for `publish_many`, the time begins when the queue is open."""
     path = folder / "input"
     with path.open("w") as file:
@@ -62,7 +63,7 @@ def publish_file(server: Server, folder: Path, form: str, messages: int) -> tupl
     with queue_on(server) as queue:
         command = [sys.executable, "-c", PROGRAM, "publish", "--url", server.url, "--queue", queue, "--json"]
         with measured(server, messages) as cost:
-            output = subprocess.check_output([*command, "--file", str(path), "--group-field", "g"], text=True)
+            output = subprocess.check_output([*command, "--file", str(path), "--group-field", "g", *options], text=True)
         assert server.query(f'SELECT count(*) FROM "{Statements(queue).names["messages"]}"') == [(messages,)]
     path.unlink()
     summary, cost.cpu, peak = map(json.loads, output.splitlines())
@@ -84,6 +85,20 @@ def test_rates(server: Server, report: Report, sizes: Sizes, rounds: int, tmp_pa
     for form, goal in GOALS.items():
         what = f"rqfast publish of {sizes.many:,} records, {form}"
         report.add(Row("import", server.name, what, "publish_many", PER_SECOND, rates[form], rates[RQFAST], goal))
+
+
+@pytest.mark.full(0, 3)
+def test_resume(server: Server, report: Report, sizes: Sizes, rounds: int, tmp_path: Path) -> None:
+    state = tmp_path / "state"
+
+    def file(*options: str) -> Cost:
+        state.unlink(missing_ok=True)
+        return publish_file(server, tmp_path, "JSON Lines", sizes.many, *options)[0]
+
+    costs = rounds_of(rounds, {"with": partial(file, "--resume", str(state)), "without": file})
+    resumed, plain = ([cost.rate for cost in costs[side]] for side in ("with", "without"))
+    what = f"rqfast publish --resume of {sizes.many:,} records"
+    report.add(Row("import", server.name, what, "without --resume", PER_SECOND, resumed, plain, RESUME_GOAL))
 
 
 @pytest.mark.only(0)

@@ -280,7 +280,7 @@ def test_killed_and_interrupted_it_goes_on_and_nothing_is_there_twice(place: Pla
         out, err = process.communicate(timeout=SECONDS)
         assert (process.returncode, out) == (status, "")
     assert err.startswith("rqfast: interrupted; ") and err.endswith("run the same command again to continue\n")
-    # Messages after the last saved state are published again, but the queue keeps only one copy.
+    # The queue knows of the messages after the last saved state.
     noted = json.loads((folder / "state.json").read_bytes())
     (folder / "state.json").write_text(json.dumps(noted | {"lines": noted["lines"] - 20}))
     assert call(*arguments[len(COMMAND) :]).ok.out.startswith("Published ")

@@ -43,10 +43,10 @@ def leave_behind(place: Place, progress: str, stored: int, source: str) -> None:
         )
 
 
-def resume(place: Place, lines: bytes, source: str) -> Ran:
+def resume(place: Place, lines: bytes, source: str, *more: str) -> Ran:
     Path("rows.jsonl").write_bytes(lines)
     options = ("--file", source, "--group-field", "customer", "--resume", "state.json", "--json")
-    return call("publish", *place.options, *options, stdin=lines)
+    return call("publish", *place.options, *options, *more, stdin=lines)
 
 
 def numbers(place: Place) -> list[list[int]]:
@@ -74,3 +74,24 @@ def test_a_line_that_may_be_published_must_not_change(place: Place, progress: st
     ran = resume(place, rows(10).replace(b":%d}" % changed, b":99}"), "rows.jsonl")
     assert ran.status == 1 and "have changed" in ran.err
     assert numbers(place) == [[1, 3], [2, 4]]
+
+
+def test_a_run_that_stops_within_the_unconfirmed_lines_keeps_their_ids(place):
+    leave_behind(place, KILLED, 8, "rows.jsonl")
+    with place.open() as queue:
+        database, table = rqfast.Database(queue), f"rqfast_{place.name}_imports"
+        refusal = "WHEN NEW.stored>6 BEGIN SELECT raise(ABORT,'no'); END"
+        database.execute(f"CREATE TRIGGER {table}_no BEFORE INSERT ON {table} {refusal}")
+        assert resume(place, rows(10), "rows.jsonl", "--rate", "8").status == 1
+        assert queue.imports()[0].stored == 6
+        database.execute(f"DROP TRIGGER {table}_no")
+    assert resume(place, rows(10), "rows.jsonl").ok.json[0]["published"] == 2
+    assert numbers(place) == [[1, 3, 5, 7, 9], [2, 4, 6, 8, 10]]
+
+
+def test_the_release_has_continued_a_file_that_this_version_had_used(place):
+    leave_behind(place, FINISHED, 4, "rows.jsonl")
+    assert resume(place, rows(4), "rows.jsonl").ok
+    leave_behind(place, KILLED.replace('"lines":4,"published":4', '"lines":8,"published":8'), 8, "rows.jsonl")
+    [result] = resume(place, rows(9), "rows.jsonl").ok.json
+    assert (result["published"], result["duplicates"]) == (1, 0)

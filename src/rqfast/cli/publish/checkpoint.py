@@ -6,16 +6,20 @@ import hashlib
 import os
 import secrets
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from pathlib import Path
-from typing import Any, Self
+from tempfile import SpooledTemporaryFile
+from typing import IO, Any, Self
 
 import orjson
 
 from ...errors import ConfigError
+from ...text import count
 from ..common.console import print_error
+from .earlier_lines import EarlierLines, joined
+from .position import Position
 from .reading.reader import Reader
 from .reading.records import Chunk, Record
 
@@ -29,23 +33,51 @@ SAVED_FIELDS = {
     "digest": str,
     "target": str,
 }
+# Beyond this many bytes, the lines that wait for the comparison go to a temporary file.
+MAX_SPOOLED = 32 << 20
+
+
+class GrownRow(ConfigError):
+    """A row of CSV was published while it was half written.
+
+    Attributes:
+        cut: The record as it was published.
+    """
+
+    def __init__(self, cut: Record, message: str = "its message") -> None:
+        number, text = cut[0], cut[1].decode(errors="replace")
+        shown = text if len(text) <= 300 else f"{text[:150]}..{text[-150:]}"
+        super().__init__(
+            f"line {number} was half written when it was published, so {message} has the cut payload {shown}. Nothing "
+            f"was published now. Delete that message, or undo its work. Then add --skip {number - 1} to the same "
+            f"command to publish the whole row and continue, or --skip {number} to continue without it"
+        )
+        self.cut = cut
 
 
 @dataclass(slots=True)
 class Checkpoint:
-    """How far the input was published. With `--resume`, this is saved in a file.
+    """How far the input was published.
+
+    With `--resume`, the queue says how many records it has. A file names the import, and shows whether the input is
+    still the same. Its own count applies only where the queue has none.
 
     Attributes:
         file: The file of `--resume`, or None.
         source: The path of the input, or "-" for stdin.
-        run: The start of the deduplication ids of this run.
+        run: The name of the import.
         lines: The number of lines that were published. In a JSON array, each record counts as a line.
-        published: The number of messages that were published, in all attempts.
+        published: The number of records in these lines, with the rejected ones.
         first: A hash of the first line, which shows that the input is still the same file. "" while it may change.
-        sent: The number of lines that may have been published. Their deduplication ids would hide other lines.
+        sent: The number of lines that may have been published.
         digest: A hash of these lines. "" in the files of older versions.
         target: The queue and the database that got the first lines. "" in the files of older versions.
         is_read_only: The file is never written, as in a dry run.
+        position: The count in the queue. None in a dry run, and without `--resume`.
+        skip: The option --skip. With `--resume`, it decides about a row that was cut.
+        repeated: The number of such a row if it is published again, else 0.
+        ids_until: A release up to 0.2.0 has sent the lines up to this one. It kept no count in the queue, but gave
+            each line a deduplication id. So those that it has not confirmed need the same ids.
     """
 
     file: Path | None
@@ -58,9 +90,16 @@ class Checkpoint:
     digest: str = ""
     target: str = ""
     is_read_only: bool = field(default=False, init=False)
+    position: Position | None = field(default=None, init=False)
+    skip: int = field(default=0, init=False)
+    repeated: int = field(default=0, init=False)
+    ids_until: int = field(default=0, init=False)
+    _is_new: bool = field(default=True, init=False)
     _unit: str = field(default="line", init=False)
-    # The hash of the lines that were published.
+    # The hash of the lines that were published, and that of the lines up to `_read_to`.
     _hash: Any = field(default_factory=hashlib.sha256, init=False)
+    _read_hash: Any = field(default_factory=hashlib.sha256, init=False)
+    _read_to: int = field(default=0, init=False)
 
     @classmethod
     def load(cls, file: Path | None, source: str) -> Self:
@@ -72,7 +111,8 @@ class Checkpoint:
         if file is None or not file.exists():
             return cls(file, source)
         try:
-            saved = cls(file, **orjson.loads(file.read_bytes()))
+            values = orjson.loads(file.read_bytes())
+            saved = cls(file, **values)
             for name, kind in SAVED_FIELDS.items():
                 if type(getattr(saved, name)) is not kind:
                     raise TypeError(f"{name} must be of type {kind.__name__}")
@@ -80,6 +120,10 @@ class Checkpoint:
             raise ConfigError(f"{file} was not written by --resume: {error}") from error
         if saved.source != source:
             raise ConfigError(f"{file} belongs to {saved.source}, not {source}; use another file for --resume")
+        saved._is_new = False
+        if next(iter(values)) != "run":
+            # The first releases did not save how far they had sent.
+            saved.ids_until = max(saved.sent, saved.lines) if "sent" in values else sys.maxsize
         return saved
 
     def check_target(self, target: str) -> None:
@@ -99,6 +143,7 @@ class Checkpoint:
             ConfigError: The lines of earlier runs have changed. Nothing was yielded.
         """
         if self.file is None:
+            self.lines = self.skip
             yield from reader.chunks(self.lines, most)
             return
         chunks = reader.chunks(0, most)
@@ -110,37 +155,62 @@ class Checkpoint:
             raise self._changed(f"its first {self._unit} differs")
         self.first = digest if first else ""  # An empty file can still grow.
         chunks = chain(start, chunks)
-        ahead = self._check(chunks) if self.lines or self.sent else []
-        self._write()
-        yield from ahead
+        with SpooledTemporaryFile(MAX_SPOOLED) as spool:
+            missing = () if self._is_new else self._continue(chunks, reader.is_csv, spool)
+            self._read_hash, self._read_to = self._hash.copy(), self.lines
+            self._write()
+            yield from missing
         yield from chunks
 
-    def _check(self, chunks: Iterator[Chunk]) -> list[Chunk]:
-        """Read and compare the lines of earlier runs. Return the chunks that were read beyond the published lines."""
+    def _stored(self, in_queue: int | None) -> int:
+        """Return the number of stored records, given the count in the queue."""
+        if in_queue is None or self.ids_until:
+            return max(in_queue or 0, self.published)
+        return in_queue
+
+    def _continue(self, chunks: Iterator[Chunk], is_csv: bool, spool: IO[bytes]) -> Iterator[Chunk]:
+        """Read and compare the lines of earlier runs. Return those that were read, but are not stored."""
+        stored = self.published if self.position is None else self.position.take_over(self._stored)
         end = max(self.sent, self.lines)
-        ahead: list[Chunk] = []
-        messages = 0
-        for last, lines in chunks:
-            done = [line for line in lines if line[0] <= self.lines]
-            self._hash.update(_joined(done))
-            messages += len(done)
-            if last > self.lines:
-                ahead.append((last, lines[len(done) :]))
-            if last >= end:
-                break
-        else:
-            raise self._changed(f"it has fewer than {end:,} {self._unit}s")
-        digest = self._digest_with(line for _, lines in ahead for line in lines if line[0] <= end)
-        is_same = digest == self.digest if self.digest else messages == self.published
-        if not is_same:
+        earlier = EarlierLines(end, stored, spool)
+        if (end or stored) and not earlier.read(chunks):
+            raise self._changed(f"it has fewer than {max(end, stored):,} {self._unit}s")
+        is_same = earlier.digest == self.digest if self.digest else earlier.count == self.published
+        cut = b"" if is_same else earlier.cut_row(self.digest) if is_csv else None
+        if cut is None:
             raise self._changed(f"its first {end:,} {self._unit}s have changed")
-        if not self.digest:
+        self._warn(stored)
+        self.sent, self.digest = end, earlier.digest
+        self.lines, self.published, self._hash = earlier.lines, stored, earlier.stored_hash
+        return chain(self._after_cut(earlier, cut) if cut else (), earlier.missing())
+
+    def _after_cut(self, earlier: EarlierLines, cut: bytes) -> list[Chunk]:
+        """Do what --skip says about the last row, which has grown. Return it if the queue has passed it."""
+        assert earlier.final is not None
+        number, is_stored = earlier.final[0], self.published == earlier.count
+        if self.skip == number or not (is_stored or self.lines < number <= self.ids_until):
+            return []
+        if self.skip != number - 1:
+            raise GrownRow((number, cut, number, None))
+        self.repeated = number
+        if not is_stored:
+            return []
+        self.lines, self.published, self._hash = number - 1, self.published - 1, earlier.hash_before
+        if self.position is not None:
+            self.position.move(self.published)
+        return [(self.sent, [earlier.final])]
+
+    def _warn(self, stored: int) -> None:
+        if self.lines and not self.digest:
             print_error(
                 f"{self.file} is from an older version, so only the first line and the number of lines could be "
                 f"compared; continuing after line {self.lines:,}"
             )
-        self.sent, self.digest = end, digest
-        return ahead
+        if stored < self.published:
+            print_error(
+                f"{self.file} counts {count(self.published, 'record')}, but the queue counts {stored:,}, as after a "
+                "restore; continuing from there"
+            )
 
     def _changed(self, cause: str) -> ConfigError:
         source = "the input" if self.source == "-" else self.source
@@ -151,21 +221,26 @@ class Checkpoint:
             f"delete {self.file}"
         )
 
-    def _digest_with(self, lines: Iterable[Record]) -> str:
-        """Return the hash of the published lines followed by these."""
-        both = self._hash.copy()
-        both.update(_joined(lines))
-        return str(both.hexdigest())
+    def before_sending(self, last: int, lines: Sequence[Record], may_grow: bool = False) -> None:
+        """Save that the next lines, up to number `last`, may be published from now on.
 
-    def before_sending(self, last: int, lines: Sequence[Record]) -> None:
-        """Save that the next lines, up to number `last`, may be published from now on."""
-        if self.file is not None and last > self.sent:
-            self.sent, self.digest = last, self._digest_with(lines)
+        Args:
+            may_grow: The last one is left out, so that the next run accepts the rest of it.
+        """
+        if self.file is None:
+            return
+        if may_grow:
+            self.before_sending(lines[-1][0] - 1, lines[:-1])
+            lines = lines[-1:]
+        self._read_hash.update(joined(lines))
+        self._read_to = last
+        if last > self.sent and not may_grow:
+            self.sent, self.digest = last, self._read_hash.hexdigest()
             self._write()
 
     def on_line_fixed(self) -> None:
         """Allow the lines that were not published to change. The user will fix an invalid line."""
-        self.sent, self.digest = self.lines, self._digest_with(())
+        self.sent, self.digest = self.lines, self._hash.hexdigest()
         if self.lines == 0:
             self.first = ""
         self._write()
@@ -174,14 +249,23 @@ class Checkpoint:
         """Save that the next lines, up to number `last`, were published."""
         self.lines = last
         self.published += len(lines)
-        if self.file is not None:
-            self._hash.update(_joined(lines))
-            self._write()
+        if self.file is None:
+            return
+        if last == self._read_to:
+            self._hash = self._read_hash.copy()
+        else:
+            self._hash.update(joined(lines))
+        self._write()
 
     def _write(self) -> None:
         if self.file is None or self.is_read_only:
             return
-        values = {name: getattr(self, name) for name in SAVED_FIELDS}
+        if self.lines > self.sent:
+            self.sent, self.digest = self.lines, self._hash.hexdigest()
+        # Releases up to 0.2.0 refuse other keys, and write "source" first. So "run" in front marks a file whose lines
+        # need no ids, and the mark is gone once such a release has used the file.
+        values = {"run": self.run} if self.lines >= self.ids_until else {}
+        values |= {name: getattr(self, name) for name in SAVED_FIELDS}
         new = self.file.with_name(self.file.name + ".new")
         with new.open("wb") as file:
             file.write(orjson.dumps(values))
@@ -189,10 +273,6 @@ class Checkpoint:
             os.fsync(file.fileno())
         os.replace(new, self.file)
         _sync_folder(self.file.parent)
-
-
-def _joined(lines: Iterable[Record]) -> bytes:
-    return b"".join([b"%d %b\n" % (number, text) for number, text, _, _ in lines])
 
 
 def _sync_folder(folder: Path) -> None:

@@ -20,6 +20,7 @@ from ..common.database import IN_MEMORY, describe_target, open_queue
 from ..common.exit_codes import CommandError, InvalidUsage
 from ..common.options import Create, Json, Queue, Url, duration_option
 from .checkpoint import Checkpoint
+from .position import Position
 from .reading.messages import MessageFormat, describe_json_error
 from .reading.reader import Format, Reader
 from .reading.records import MAX_RECORD, TOO_LARGE
@@ -28,7 +29,7 @@ from .reading.table_records import BytesAs
 from .records import RecordPublisher, check_records, print_checked
 from .rejects import Rejects
 
-# How long the deduplication ids of --resume are kept, in seconds. A run can be continued within this time.
+# How long deduplication ids are kept with --resume, in seconds.
 RESUME_DEDUP_WINDOW = 86400
 DELIMITER_NAMES = {"tab": "\t", "\\t": "\t", "comma": ",", "semicolon": ";", "pipe": "|", "space": " "}
 STDIN = "-"
@@ -121,9 +122,9 @@ def publish(
     group. It orders the groups that wait for a limit, and workers can claim only groups of a minimum priority.
 
     If the command is interrupted, it prints how to continue. With --resume FILE, run the same command again, even
-    after a crash. No line is published twice if you continue within a day, except lines with if_waiting. The input may
-    grow in the meantime. It is refused if lines that were published have changed. While the command reads a pipe, it
-    waits through an outage of the database.
+    after a crash. No line is published twice if you continue within 30 days. The input may grow in the meantime. It is
+    refused if lines that were published have changed. While the command reads a pipe, it waits through an outage of
+    the database.
     """
     options: dict[str, Any] = {
         "priority": priority,
@@ -149,8 +150,6 @@ def publish(
             print_result(json, {"seq": seq}, str(seq))
         return
     _check_record_options(key, key_field, dedup_id, dedup_field, if_waiting)
-    if resume is not None and skip:
-        raise InvalidUsage("--resume already knows which lines to skip; omit --skip")
     if file is None and sys.stdin.isatty():
         raise InvalidUsage("nothing to publish: pass GROUP and PAYLOAD, use --file, or pipe lines to stdin")
     max_rate = None if rate is None else _per_second(rate)
@@ -163,17 +162,20 @@ def publish(
         Source(None if str(file) == STDIN else file, encoding) as source,
         nullcontext() if reject is None else Rejects(reject, (file, resume, Path(url or ""))) as rejects,
     ):
-        reader = Reader(source, file_format, delimiter, group_field, quoting, key_field, dedup_field, skip, bytes_as)
         checkpoint = Checkpoint.load(resume, source.name)
-        checkpoint.lines, checkpoint.is_read_only = checkpoint.lines or skip, dry_run
-        run = None if resume is None else checkpoint.run
-        message_format = MessageFormat(reader, group_prefix, defaults, run)
+        if resume is not None and skip > checkpoint.sent:
+            raise InvalidUsage("--resume already knows which lines to skip; omit --skip")
+        checkpoint.skip, checkpoint.is_read_only = skip, dry_run
+        above = skip if resume is None else 0
+        reader = Reader(source, file_format, delimiter, group_field, quoting, key_field, dedup_field, above, bytes_as)
+        message_format = MessageFormat(reader, group_prefix, defaults)
         window = {} if resume is None else {"dedup_window": RESUME_DEDUP_WINDOW}
         with _open(url, queue, create, dry_run, compress, **window) as transport:
             if dry_run:
                 print_checked(json, check_records(transport, reader, message_format, checkpoint, rejects), rejects)
             else:
                 checkpoint.check_target(describe_target(url, transport))
+                checkpoint.position = None if resume is None else Position(transport, checkpoint.run)
                 RecordPublisher(transport, reader, message_format, checkpoint, max_rate, rejects).run(json)
 
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from itertools import chain, islice
 from typing import Any
 
 from ..._core import RowStream
-from ...errors import InvalidMessage, PublishIncomplete
-from ...messages import PublishItem
+from ...errors import InvalidMessage, OutcomeUnknown, PublishIncomplete, Unavailable
+from ...messages import Message, PublishItem
 from ...text import count
 from ...text import rate as per_second
 from ...transport.sync import Transport
@@ -18,7 +20,7 @@ from ..common.console import json_line, print_error, print_result, print_text
 from ..common.exit_codes import INTERRUPTED, CommandError, code_of
 from ..common.progress import Bar
 from ..common.terminal import DeferredInterrupts
-from .checkpoint import Checkpoint
+from .checkpoint import Checkpoint, GrownRow
 from .reading.messages import MessageFormat
 from .reading.reader import Reader
 from .reading.records import Chunk, InvalidRecord, Record
@@ -28,6 +30,8 @@ from .rejects import Rejects
 MAX_CHUNK = 20_000
 # One `publish_many` takes this many chunks of a file, so that the database works while the next one is read.
 CHUNKS_PER_CALL = 4
+# The most messages that `peek` returns.
+MAX_PEEK = 10_000
 
 
 def check_records(
@@ -102,6 +106,8 @@ class RecordPublisher:
         self._rejects = rejects
         # The last record, if it was rejected. The progress does not pass it yet.
         self._held: list[Record] = []
+        # The last record that was stored, with the id of its message.
+        self._newest: tuple[Record, int] | None = None
         self._has_signal = False
         self._stream: RowStream | None = None
         self._published = self._duplicates = 0
@@ -158,11 +164,40 @@ class RecordPublisher:
             raise CommandError(self._with_status(str(error), advice="get the complete file and ")) from error
         except InvalidRecord as error:
             raise CommandError(self._with_status(str(error), advice="fix that and ")) from error
+        except GrownRow as error:
+            raise GrownRow(error.cut, self._name_message(error.cut)) from None
+        self._finish()
+
+    def _finish(self) -> None:
+        """Deal with the last records, which may be rejected or half written."""
         if self._held and self._reader.source.is_cut and self._reader.unit == "line":
             # A program may still be writing this line of its log. The next run reads it again.
             self._checkpoint.on_line_fixed()
         elif self._held:
             self._checkpoint.save(self._held[0][0], self._held)
+        if (position := self._checkpoint.position) is None:
+            return
+        if self._rejects is not None and self._rejects.count:
+            # No message takes the position past the last rejected records. If this fails, they are read again.
+            with suppress(Unavailable, OutcomeUnknown):
+                position.move(self._checkpoint.published)
+        if self._newest is not None and self._reader.is_csv and self._reader.source.is_cut and not self._held:
+            (number, text, _, _), seq = self._newest
+            if number + text.count(b"\\n") >= self._checkpoint.lines:
+                print_error(
+                    f"line {number} has no line end, and was published as message {seq}; if a program is still writing "
+                    "that row, the message is cut, and the next run says how to continue"
+                )
+
+    def _name_message(self, record: Record) -> str:
+        """Name the message of a record that an earlier run has published."""
+        try:
+            group = _as_message(next(self._format.messages([record]))).group_id
+            waiting = self._transport.peek(group, MAX_PEEK)
+        except InvalidMessage:
+            return "its message"
+        seqs = [one.seq for one in waiting if one.raw == record[1].decode()]
+        return f"message {seqs[-1]} of group {group!r}" if seqs else f"its message in group {group!r}"
 
     def _publish(self, chunks: Iterable[Chunk]) -> None:
         """Publish some chunks while they are read, and save the progress."""
@@ -171,6 +206,8 @@ class RecordPublisher:
         sent = records if self._rejects is None else []
         last, feed = self._checkpoint.lines, self._transport._row_feed()
         stream = self._stream = feed.stream
+        if self._checkpoint.position is not None:
+            stream.bookmark = self._checkpoint.position.bookmark
         # A pipe cannot be read again, so its lines wait for the database until a signal comes.
         if self._reader.source.is_pipe and not self._has_signal:
             stream.timeout = math.inf
@@ -179,15 +216,11 @@ class RecordPublisher:
             nonlocal last
             for last, part in chunks:
                 records.extend(part)
-                self._checkpoint.before_sending(last, records)
+                self._checkpoint.before_sending(last, part, self._may_grow(part))
                 yield part
 
-        if self._rejects is None:
-            messages = self._format.messages(chain.from_iterable(read()))
-        else:
-            messages = self._good(read(), sent, self._rejects)
         try:
-            self._transport._publish_rows(feed, messages)
+            self._transport._publish_rows(feed, self._messages(read(), sent))
         except BaseException as error:
             end = sent[feed.stored - 1][0] if feed.stored else self._checkpoint.lines
             self._save(stream, end, [record for record in records if record[0] <= end])
@@ -199,23 +232,53 @@ class RecordPublisher:
         if records and records[-1:] != sent[-1:]:
             self._held = [records.pop()]
             last = self._held[0][0] - 1
+        if sent:
+            self._newest = sent[-1], stream.seqs[-1]
         self._save(stream, last, records)
+
+    def _may_grow(self, records: Sequence[Record]) -> bool:
+        """Return whether the last record may be half written, and would be invalid then. CSV can look whole."""
+        return bool(records) and self._reader.source.is_cut and not (self._reader.is_csv and records[-1][3] is None)
+
+    def _messages(self, parts: Iterable[list[Record]], sent: list[Record]) -> Iterator[PublishItem]:
+        """Return the messages of records. `sent` has the record of each by the time that it comes."""
+        if self._rejects is None:
+            messages = self._format.messages(chain.from_iterable(parts))
+        else:
+            messages = self._good(parts, sent, self._rejects)
+        if self._checkpoint.lines >= max(self._checkpoint.ids_until, self._checkpoint.repeated):
+            return messages
+        return (self._sent_again(_as_message(item), sent[at][0]) for at, item in enumerate(messages))
+
+    def _sent_again(self, message: Message, number: int) -> Message:
+        """Give a message the deduplication id that it needs if an earlier run may have stored its line."""
+        if number == self._checkpoint.repeated:
+            # The id of the cut row would hide the whole one.
+            return replace(message, dedup_id=None)
+        if number <= self._checkpoint.ids_until and message.dedup_id is None and message.if_waiting is None:
+            return replace(message, dedup_id=f"{self._checkpoint.run}:{number}")
+        return message
 
     def _good(self, parts: Iterable[list[Record]], sent: list[Record], rejects: Rejects) -> Iterator[PublishItem]:
         """Yield the messages of the good records, and add these to `sent`. Set the others aside."""
+        position = self._checkpoint.position
         for records in parts:
-            for record, outcome in _checked(self._transport, self._format, records):
+            checked = list(_checked(self._transport, self._format, records))
+            for record, outcome in checked:
                 if isinstance(outcome, InvalidMessage):
                     rejects.add(record, _cause(outcome))
-                else:
+            # The next message takes the position past these records.
+            rejects.save()
+            for record, outcome in checked:
+                if not isinstance(outcome, InvalidMessage):
                     sent.append(record)
                     yield outcome
+                elif position is not None:
+                    position.bookmark.position += 1
 
     def _save(self, stream: RowStream, last: int, done: Sequence[Record]) -> None:
         self._published += len(stream.seqs) - stream.duplicates
         self._duplicates += stream.duplicates
-        if self._rejects is not None:
-            self._rejects.save()
         self._checkpoint.save(last, done)
 
     def _describe(self, error: PublishIncomplete, records: Sequence[Record]) -> CommandError:
@@ -225,6 +288,8 @@ class RecordPublisher:
             text = _with_place(cause, records[cause.item], self._reader)
             if cause.item == error.index:
                 self._checkpoint.on_line_fixed()
+                if "--bytes" in text:
+                    return CommandError(self._with_status(text, advice="then "))
                 # If the very first record is bad, an option is more likely to be wrong.
                 hint = " (--reject FILE sets bad records aside)" if self._checkpoint.lines and not self._rejects else ""
                 return CommandError(self._with_status(text + hint, advice=f"fix the {self._reader.unit} and "))
@@ -249,6 +314,10 @@ class RecordPublisher:
             # The next run may get new lines, which --skip would drop.
             how = f"continue with the input after {self._reader.unit} {lines}"
         return f"{text}; {done} published{duplicates}{maybe}; {advice}{how}"
+
+
+def _as_message(item: Any) -> Message:
+    return item if isinstance(item, Message) else Message(*item)
 
 
 def _with_place(error: InvalidMessage, record: Record, reader: Reader) -> str:

@@ -42,14 +42,11 @@ class MessageFormat:
         reader: Where the records come from. With its `group_field`, a record is only a payload, else a whole message.
         group_prefix: Goes before the name of each group.
         defaults: Arguments of the message that the record does not have.
-        run: Together with the number of the record, the deduplication id of a message that has none. Messages with
-            if_waiting cannot have one.
     """
 
     reader: Reader
     group_prefix: str
     defaults: Mapping[str, Any]
-    run: str | None
     _spelled: dict[str, str] = field(default_factory=dict, init=False)
     _warned: set[str] = field(default_factory=set, init=False)
 
@@ -60,8 +57,8 @@ class MessageFormat:
             InvalidMessage: A record is not a message. `item` is its position.
         """
         group_field, prefix, is_csv = self.reader.group_field, self.group_prefix, self.reader.is_csv
-        is_plain = not self.defaults and self.reader.fields in ([], [group_field]) and self.run is None
-        for position, (number, text, line, known) in enumerate(records):
+        is_plain = not self.defaults and self.reader.fields in ([], [group_field])
+        for position, (_, text, line, known) in enumerate(records):
             try:
                 if type(known) is str:
                     raise ValueError(known)
@@ -77,7 +74,7 @@ class MessageFormat:
                 if is_plain and not options:
                     yield group, event
                 else:
-                    yield Message(group, event, **self._options(number, payload, options or {}))
+                    yield Message(group, event, **self._options(payload, options or {}))
             except json.JSONDecodeError as error:
                 cause = f"invalid JSON: {describe_json_error(error, text, line)}"
                 if 0 < len(error.doc) <= error.pos or "after document" in error.msg:
@@ -86,14 +83,12 @@ class MessageFormat:
             except ValueError as error:
                 raise InvalidMessage(str(error), "event", position) from None
 
-    def _options(self, number: int, payload: Any, own: dict[str, Any]) -> dict[str, Any]:
+    def _options(self, payload: Any, own: dict[str, Any]) -> dict[str, Any]:
         options = {**self.defaults, **own}
         if self.reader.key_field is not None:
             options["key"] = self._id(payload, self.reader.key_field, may_be_empty=True) or None
         if self.reader.dedup_field is not None:
             options["dedup_id"] = self._id(payload, self.reader.dedup_field)
-        elif self.run is not None and options.get("dedup_id") is None and options.get("if_waiting") is None:
-            options["dedup_id"] = f"{self.run}:{number}"
         return options
 
     def _id(self, payload: Any, name: str, may_be_empty: bool = False) -> str:

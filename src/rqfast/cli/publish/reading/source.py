@@ -127,7 +127,7 @@ class Source:
             held = text[end:]
             if end:
                 yield text[:end]
-        self.is_cut = not text.endswith((b"\n", b"\r"))
+        self.is_cut = not text.rstrip(b" \t\x1a").endswith((b"\n", b"\r"))
         if held:
             yield held
 
