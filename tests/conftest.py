@@ -14,6 +14,7 @@ from tests.cluster import NO_SERVER, Cluster, find_rqlited
 from tests.contract.conftest import ClusterDatabase
 from tests.devserver import DevServer
 from tests.hub import HubProcess
+from tests.loops import make_default
 from tests.selection import MARKS, RUN_ALL, applies, check_ids, place_of, select_tests
 
 # Background processes of a script ignore Ctrl-C. The tests of Ctrl-C would wait forever.
@@ -28,6 +29,8 @@ gc.disable()
 def pytest_configure(config: pytest.Config) -> None:
     for mark in MARKS:
         config.addinivalue_line("markers", mark)
+    if loop := os.environ.get("RQFAST_LOOP"):
+        make_default(loop)
     if sys.platform == "linux" and hasattr(config, "workerinput"):
         # Linux can divide the CPU among sessions (autogroups, see `man 7 sched`), and each rqlited has its own. In one
         # session, all tests that run at once and their child processes would together get as much as one node.

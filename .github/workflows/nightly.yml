@@ -1,5 +1,5 @@
 # Run what takes too long for each change: all combinations of test parameters, a soak with failing nodes, a million steps
-# of the model, and the core under the sanitizers.
+# of the model, other event loops, and the core under the sanitizers.
 name: nightly
 
 on:
@@ -86,6 +86,29 @@ jobs:
           RQFAST_MODEL_STEPS: "1000000"
           RQFAST_SIMULATIONS: "500"
           RQFAST_PIPELINE_SEEDS: "5000"
+
+  # The futures of the core and dispatch/producers/waiters.py rely on the internals of asyncio.
+  loops:
+    name: contract, ${{ matrix.loop }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    permissions:
+      contents: read
+    strategy:
+      fail-fast: false
+      matrix:
+        loop: [uvloop, task-subclass]
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: "3.13"
+      - run: python -m pip install ".[cli,test]"
+      - run: python -m pytest -n 4 --dist worksteal tests/contract
+        env:
+          RQFAST_LOOP: ${{ matrix.loop }}
 
   sanitize:
     runs-on: ubuntu-latest

@@ -273,7 +273,8 @@ def check_outcomes(calls, seqs, effects):
             later = sum(map(bool, stored[error.index :]))
             is_true = all(stored[: error.index]) and (later <= error.unknown or is_repeated)
         else:
-            is_true = is_repeated or not (any(stored) and is_definite(error))
+            is_withdrawn = call.kind == "background" and isinstance(error, asyncio.CancelledError)
+            is_true = is_repeated or not (any(stored) and (is_definite(error) or is_withdrawn))
         if not is_true:
             yield f"false outcome: {call} has stored {stored}"
         if call.statement and effects.count(call.rows[0][1][0]) != bool(stored[0]):

@@ -316,10 +316,3 @@ def _waited_since(call: Operation) -> float:
     future = call.future.future if isinstance(call.future, DeferredResult) else call.future
     # Another thread may have just cancelled it.
     return math.inf if future is None else float(future.waited_since)
-
-
-def is_waiter(callback: Any) -> bool:
-    """Return whether a callback of a future belongs to somebody who waits, such as a task or `asyncio.gather`."""
-    callback = getattr(callback, "func", callback)
-    modules = getattr(callback, "__module__", None), type(getattr(callback, "__self__", None)).__module__
-    return any(str(module).lstrip("_").partition(".")[0] == "asyncio" for module in modules)

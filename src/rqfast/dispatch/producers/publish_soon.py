@@ -19,7 +19,8 @@ from ...backends.locks import Sleepers, release_held
 from ...errors import LeaseLost, OutcomeUnknown
 from ...options import TransportOptions
 from .child_exit import finish_before_exit
-from .outgoing import Outgoing, WaitUntil, is_waiter
+from .outgoing import Outgoing, WaitUntil
+from .waiters import Links
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -147,13 +148,10 @@ class ThreadOutgoing(Outgoing):
 
 
 class Waiters(list[Any]):
-    """Those who wait for a future, such as `concurrent.futures.wait`."""
-
-    since = math.inf
+    """The threads that wait for a future, as in `concurrent.futures.wait`."""
 
     def append(self, waiter: Any) -> None:
-        if not self:
-            self.since = time.monotonic()
+        waiter.since = time.monotonic()
         super().append(waiter)
 
 
@@ -178,6 +176,7 @@ class PublishFuture(futures.Future[Any]):
     is_unobserved = True
     _state = _PENDING
     _result = None
+    _links: Links
     _exception: BaseException | None = None
 
     def __init__(self, call: Operation, stream: Stream, outgoing: ThreadOutgoing) -> None:
@@ -186,12 +185,13 @@ class PublishFuture(futures.Future[Any]):
         self.relay = call.future = DeferredResult(self, call, outgoing.results, outgoing.on_result)
 
     def __getattr__(self, name: str) -> Any:
-        if name not in ("_condition", "_waiters", "_done_callbacks"):
+        if name not in ("_condition", "_waiters", "_links", "_done_callbacks"):
             raise AttributeError(f"{type(self).__name__} has no {name}")
         mine = self.__dict__
         lazy = {
             "_condition": threading.Condition(),
             "_waiters": Waiters(),
+            "_links": Links(),
             "_done_callbacks": [self._outgoing.on_delivered],
             "is_unobserved": False,
         }
@@ -208,8 +208,11 @@ class PublishFuture(futures.Future[Any]):
     @property
     def waited_since(self) -> float:
         """The monotonic time since which somebody waits for it, or infinity."""
-        waiters: Any = None if self.is_unobserved else self._waiters
-        return waiters.since if waiters else math.inf
+        if self.is_unobserved:
+            return math.inf
+        threads: list[Any] = self._waiters[:1]
+        since: float = threads[0].since if threads else math.inf
+        return min(since, self._links.waited_since(self))
 
     def done(self) -> bool:
         return self._state != _PENDING
@@ -221,17 +224,16 @@ class PublishFuture(futures.Future[Any]):
         return False
 
     def cancel(self) -> bool:
-        """Cancel the call. Return False if it is in flight, has its result, or somebody waits for it."""
+        """Cancel the call. Return False if it is in flight, has its result, is waited for, or was given to asyncio."""
         # `asyncio.wait_for` cancels the future that `wrap_future` has wrapped, but means only its wait.
-        if self.waited_since == math.inf and self.relay.cancel():
+        if not self._waiters and not self._links and self.relay.cancel():
             self._use_condition(super().cancel)
             self._use_condition(self.set_running_or_notify_cancel)
             self._outgoing.update()
         return self.cancelled()
 
     def add_done_callback(self, fn: Callable[[futures.Future[Any]], object]) -> None:
-        if is_waiter(fn):
-            self._waiters.append(Sleeper())  # type: ignore[arg-type]
+        self._links.add(fn)
         self._use_condition(super().add_done_callback, fn)
 
     def _use_condition(self, method: Callable[..., object], *arguments: Any) -> None:
@@ -250,7 +252,7 @@ class PublishFuture(futures.Future[Any]):
             self._wait(math.inf if timeout is None else timeout)
         if self.cancelled():
             raise futures.CancelledError
-        if self._exception is not None:
+        if self._exception is not None and not self._links.is_read_in_vain(self):
             self.stream.lift(self._group, self._made)
         return self._exception
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import time
 from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import closing, suppress
@@ -17,36 +16,34 @@ from ..._core import Operation, Publish, Stream
 from ...call_future import CallFuture
 from ...errors import Closed, LeaseLost, RqfastError
 from ...options import TransportOptions
-from .outgoing import Outgoing, Steps, Wait, WaitUntil, is_waiter
+from .outgoing import Outgoing, Steps, Wait, WaitUntil
+from .waiters import Links
 
 log: logging.Logger = logging.getLogger("rqfast")
 
+_NOT_GIVEN: Any = object()
+
 
 class WatchedFuture(asyncio.Future[Any]):
-    """A future that knows whether a task waits for it.
+    """A future that knows whether a task waits for it."""
 
-    Attributes:
-        waited_since: the monotonic time since which that is so, or infinity.
-        was_awaited: whether that was ever so.
-    """
+    _links: Links | None = None
 
-    waited_since = math.inf
-    was_awaited = False
-    _waiters = 0
+    @property
+    def waited_since(self) -> float:
+        """The monotonic time since which a task waits for it, or infinity."""
+        return self._links.waited_since(self) if self._links else math.inf
 
     def add_done_callback(self, fn: Callable[[Any], object], /, *, context: Any = None) -> None:
-        if is_waiter(fn):
-            self._waiters += 1
-            self.was_awaited = True
-            self.waited_since = min(self.waited_since, time.monotonic())
+        if self._links is None:
+            self._links = Links()
+        self._links.add(fn)
         super().add_done_callback(fn, context=context)
 
     def remove_done_callback(self, fn: Callable[[Any], object], /) -> int:
-        removed = super().remove_done_callback(fn)
-        if is_waiter(fn):
-            self._waiters -= removed
-            self.waited_since = self.waited_since if self._waiters else math.inf
-        return removed
+        if self._links:
+            self._links.discard(fn)
+        return super().remove_done_callback(fn)
 
 
 class SoonFuture(WatchedFuture):
@@ -59,15 +56,23 @@ class SoonFuture(WatchedFuture):
     group: str
     made: int
 
-    def cancel(self, msg: Any | None = None) -> bool:
-        """Withdraw the call. But after a wait, as in `asyncio.wait_for`, only the wait is meant and the call stays."""
+    def cancel(self, msg: Any | None = _NOT_GIVEN) -> bool:
+        """Withdraw the call. Return False if it is in flight, has its result, or somebody waits for it.
+
+        asyncio ends a wait by cancelling its future. The future then ends too, but the call continues with a new one.
+        """
         if self.done():
             return False
-        if self.was_awaited:
-            self.outgoing.attach_future(self.stream.find(self.made), self.stream, self.get_loop())
-        else:
-            self.outgoing.update_soon()
-        return super().cancel(msg)
+        call, text = self.stream.find(self.made), None if msg is _NOT_GIVEN else msg
+        if self._links and self._links.may_cancel(self):
+            self.outgoing.attach_future(call, self.stream, self.get_loop())
+            super().cancel(text)
+            # `gather` passes None. After False, it would return a list instead of raising `CancelledError`.
+            return msg is None
+        if call.is_sent:
+            return False
+        self.outgoing.update_soon()
+        return super().cancel(text)
 
     def set_exception(self, exception: Any, /) -> None:
         with suppress(RuntimeError):  # Its loop has ended, so its callbacks cannot run.
@@ -82,7 +87,7 @@ class SoonFuture(WatchedFuture):
         return super().exception()
 
     def exception(self) -> BaseException | None:
-        if (error := super().exception()) is not None:
+        if (error := super().exception()) is not None and not (self._links and self._links.is_read_in_vain(self)):
             self.stream.lift(self.group, self.made)
         return error
 
