@@ -1,6 +1,7 @@
 """`rqfast publish --resume` takes its position from the queue, and notices a row that was half written."""
 
 import json
+import re
 import shutil
 import sqlite3
 import subprocess
@@ -190,3 +191,17 @@ def test_a_half_written_line_that_was_not_stored_can_grow(place, whole, size):
         assert publish(place, whole[:size]).status == 1
     assert publish(place, whole).ok
     assert handle(place) == ["1", "25"]
+
+
+@pytest.mark.slow
+@pytest.mark.not_on("one node", reason="the queue does not see where a file ends")
+@pytest.mark.parametrize("options", [(), ("--reject", "bad")], ids=["stop", "reject"])
+def test_csv_continues_after_a_cut_at_any_place(place, options):
+    whole = 'x,g,n\r\n,a,125\r\n"q",a,"1""\r\n2"\r\n\r\nk,a,\r\n'
+    for size in range(len(whole)):
+        STATE.unlink(missing_ok=True)
+        first, second = publish(place, whole[:size], *options), publish(place, whole, *options)
+        if advice := re.search(r"so message (\d+) .*?--skip (\d+)", second.err):
+            assert "no line end" in first.err and call("delete", advice[1], *place.options).ok
+            second = publish(place, whole, *options, "--skip", advice[2])
+        assert second.ok and handle(place) == ["125", '1"\r\n2', ""], whole[:size]

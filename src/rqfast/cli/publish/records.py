@@ -170,7 +170,7 @@ class RecordPublisher:
 
     def _finish(self) -> None:
         """Deal with the last records, which may be rejected or half written."""
-        if self._held and self._reader.source.is_cut and self._reader.unit == "line":
+        if self._held and self._reader.may_be_cut(self._held[0]):
             # A program may still be writing this line of its log. The next run reads it again.
             self._checkpoint.on_line_fixed()
         elif self._held:
@@ -238,7 +238,8 @@ class RecordPublisher:
 
     def _may_grow(self, records: Sequence[Record]) -> bool:
         """Return whether the last record may be half written, and would be invalid then. CSV can look whole."""
-        return bool(records) and self._reader.source.is_cut and not (self._reader.is_csv and records[-1][3] is None)
+        reader = self._reader
+        return bool(records) and reader.may_be_cut(records[-1]) and not (reader.is_csv and records[-1][3] is None)
 
     def _messages(self, parts: Iterable[list[Record]], sent: list[Record]) -> Iterator[PublishItem]:
         """Return the messages of records. `sent` has the record of each by the time that it comes."""

@@ -11,10 +11,10 @@ from typing import Literal
 from ...._core import json_value_end
 from ....errors import ConfigError
 from .csv_header import DELIMITERS, HeaderSearch
-from .csv_records import read_csv
+from .csv_records import QUOTES, read_csv
 from .footer import refuse_totals, warn_of_footer
 from .json_records import read_json, read_json_lines
-from .records import MAX_RECORD, Chunk, InvalidRecord
+from .records import MAX_RECORD, Chunk, InvalidRecord, Record
 from .source import Source
 from .table_records import NAMES, BytesAs, TableFile
 
@@ -62,6 +62,10 @@ class Reader:
     def is_csv(self) -> bool:
         """Whether the records are rows of CSV or TSV. This is known once a chunk was read."""
         return self.format in (None, "csv", "tsv")
+
+    def may_be_cut(self, last: Record) -> bool:
+        """Return whether a program may still be writing the last record. It has no line end, or an open quote."""
+        return self.unit == "line" and (self.source.is_cut or last[3] == QUOTES)
 
     def chunks(self, skip: int, most: int) -> Iterator[Chunk]:
         """Yield the records with a number above `skip` as they arrive, at most `most` at a time.
