@@ -11,6 +11,8 @@ from typing import NamedTuple
 
 import pytest
 
+import rqfast
+
 from .harness.compare import Comparison
 from .harness.launch import CURRENT, ROOT, Program
 from .harness.older import Older
@@ -80,3 +82,18 @@ def test_memory(server: Server, report: Report, sizes: Sizes, older: Older) -> N
     ours, theirs = (measure(CURRENT), measure(older.source))
     what = "peak memory of a worker with events of 1 MB"
     report.add(Row("older", server.name, what, older.name, "MB", [ours], [theirs], 1 + 100 / theirs, True))
+
+
+@pytest.mark.skipif(not STATUS.exists(), reason="only Linux reports the peak memory in this way")
+def test_memory_with_compression(server: Server, report: Report, sizes: Sizes) -> None:
+    messages = sizes.scaled(300, server.nodes)
+
+    def measure(compress: bool) -> float:
+        server.drop(None)
+        with rqfast.connect(server.url, compress=compress) as queue:
+            queue.publish_many(("customer-1", {"number": n, "text": "x" * MILLION}) for n in range(messages))
+        command = [sys.executable, "-m", "bench.programs.worker_memory", server.url, str(messages), "500"]
+        return int(subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(CURRENT)})) / 1e6
+
+    what = "peak memory of a worker with runs of compressed events of 1 MB"
+    report.add(Row("sizing", server.name, what, "plain events", "MB", [measure(True)], [measure(False)], 1.2, True))

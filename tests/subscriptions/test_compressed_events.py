@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from dataclasses import dataclass
 
 import pytest
 
 import rqfast
+from rqfast._core import Claim
 from tests.large_events import WITHOUT_ZSTD, ZSTD, order
 from tests.subscriptions.place import SECONDS, run
 from tests.subscriptions.table import DDL, ROLES
@@ -109,3 +112,37 @@ def test_a_worker_without_zstd_leaves_the_message_to_others(embedded_place):
         queue.release("g")
         lease = queue.claim()
         assert (lease.attempts, lease.raw) == (1, TEXT)
+
+
+def test_runs_are_limited_in_unpacked_bytes(place):
+    with rqfast.connect(place.url, queue=place.queue, compress=True) as queue:
+        queue.publish_many(("g", [n, "x" * (1 << 20)]) for n in range(40))
+    worker, batches = place.worker(), []
+
+    @worker.subscriber(batch=500, run=500)
+    async def handle(events: list):
+        batches.append([number for number, _ in events])
+
+    run(worker.serve(burst=True))
+    assert [number for batch in batches for number in batch] == list(range(40))
+    assert max(map(len, batches)) == 16
+
+
+def test_claims_ahead_are_limited_in_unpacked_bytes(place):
+    with rqfast.connect(place.url, queue=place.queue, compress=True) as queue:
+        queue.publish_many((f"g/{n}", "x" * 200_000) for n in range(30))
+
+    async def scenario():
+        async with place.connect() as queue:
+            return await queue.worker_api.claim(Claim("w", 30, 0, 100, True), waits=False, ahead_of=100)
+
+    assert len(run(scenario())) == 16
+
+
+@pytest.mark.parametrize("damaged", ["zstd:1e999:", "zstd:-9999999:", "zstd:" + "9" * 30, "z"])
+def test_a_damaged_size_leaves_no_gap_in_a_run(tmp_path, damaged):
+    with rqfast.connect(tmp_path / "q.db") as queue, closing(sqlite3.connect(tmp_path / "q.db")) as connection:
+        ids = queue.publish_many(("g", n) for n in range(3))
+        with connection:
+            connection.execute("UPDATE messages SET event=? WHERE seq=?", (damaged, ids[1]))
+        assert [lease.seq for lease in queue.claim_run("w", 30, 10)] == list(ids)

@@ -5,13 +5,18 @@
 --
 -- parameters: size, visibility, large
 
+-- fragment: event_size
+-- The bytes of an event once it is unpacked. A compressed one begins with "zstd:SIZE:" (core/compression.pxi). Even for
+-- a damaged one, the result is an integer and not negative.
+iif(event GLOB 'z*',abs(substr(event,6,8)|0),length(CAST(event AS BLOB)))
+
 -- fragment: surplus
 -- short: head_seq=h
 -- The groups just stamped whose head is larger than :size, as id, without the oldest :large of them. {x} is the
 -- LIMIT, and -1 means all.
 SELECT (
     SELECT group_id FROM {messages}  -- A join here could scan the table.
-    WHERE seq=head_seq AND length(CAST(event AS BLOB))>:size
+    WHERE seq=head_seq AND {event_size}>:size
         AND (lock_expiry<{t}) IS NOT 0  -- An earlier claim of this request may have used the same stamp.
 ) AS id
 FROM {served} WHERE {just_stamped} AND id IS NOT NULL

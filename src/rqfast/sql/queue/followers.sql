@@ -46,26 +46,23 @@ attempts OR coalesce("key",expires,locked_by) NOTNULL OR instr(headers,'"schedul
 -- True for a message that a worker may not start at once: after two crashes, or if it may have expired after one.
 (crashes+(started NOTNULL)>1 OR expires AND retried ISNULL)
 
--- fragment: per_run
--- The share of each run in {x}.
-(SELECT {x}/count(*) FROM {claimed_runs})
-
 -- name: run_pick
 -- parameters: token, depth, is_workers, count, bytes
--- short: is_fresh=o is_special=p size=z total_size=y
+-- short: is_fresh=o is_special=p size=z total_size=y claim=c run_count=n
 -- List the followers. The runs share :count messages and :bytes. A run ends before a message that is not due, and skips
 -- expired ones.
 UPDATE {followers} AS f INDEXED BY {f_token} SET (needs_leases,seqs)=(
+    WITH claim(run_count) AS (SELECT count(*) FROM {claimed_runs})
     SELECT max(is_special),json_group_array(seq) FILTER(WHERE seq<>head) FROM (
         SELECT seq,{not_expired(t)} is_fresh,{needs_lease} is_special,size
             ,sum(iif(due>t OR attempts*:is_workers*{comes_alone},{NEVER},size))
                 OVER (ORDER BY rank,due,seq ROWS UNBOUNDED PRECEDING) total_size
-        FROM (SELECT *,{t} t,length(CAST(event AS BLOB)) size FROM {messages} INDEXED BY {m_head})
+        FROM (SELECT *,{t} t,{event_size} size FROM {messages} INDEXED BY {m_head})
         -- Without likely(), SQLite may sort the whole group if the statistics show one message in each.
         WHERE likely(group_id=f.group_id)
-        ORDER BY rank,due,seq LIMIT min(:depth,{per_run(:count)})
+        ORDER BY rank,due,seq LIMIT min(:depth,(SELECT :count/run_count FROM claim))
     )
-    WHERE is_fresh AND total_size-size<{per_run(:bytes)}
+    WHERE is_fresh AND total_size-size<(SELECT :bytes/run_count FROM claim)
 )
 WHERE {of_claim(token)}
 
