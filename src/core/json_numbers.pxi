@@ -5,7 +5,6 @@
 
 import json
 import sys
-from enum import Enum
 
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize
 from libc.string cimport memcmp
@@ -113,18 +112,3 @@ cdef bint _exceeds_64_bits(const char* digits, Py_ssize_t count, bint is_negativ
     if is_negative:
         return count > 19 or (count == 19 and memcmp(digits, b"9223372036854775808", 19) > 0)
     return count > 20 or (count == 20 and memcmp(digits, b"18446744073709551615", 20) > 0)
-
-
-cdef object _with_integers_as_text(object value, int depth):
-    # Copy the containers that orjson knows. The limit is that of orjson, and ends a circular reference.
-    if depth > 255:
-        raise TypeError("the value is nested too deeply, or contains itself")
-    if isinstance(value, Enum):
-        return _with_integers_as_text(value.value, depth + 1)
-    if isinstance(value, int) and not isinstance(value, bool):
-        return _Fragment(int.__repr__(value))
-    if isinstance(value, dict):
-        return {name: _with_integers_as_text(item, depth + 1) for name, item in value.items()}
-    if isinstance(value, list) or type(value) is tuple:
-        return [_with_integers_as_text(item, depth + 1) for item in value]
-    return value

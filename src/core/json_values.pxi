@@ -1,14 +1,23 @@
 # Writes Python values as JSON. rqfast.json_forms converts those that orjson does not know.
 
+from enum import Enum
+
+from cpython.dict cimport PyDict_Next
 from libc.string cimport strstr
 
-from rqfast.json_forms import field_with, is_kind, json_form, members_of, plain_row
+from rqfast.json_forms import field_with, form_of, is_kind, members_of, plain_names, plain_row, record
 from rqfast.model_json import model_json
+from rqfast.object_fields import UnreadableField
 
-# orjson writes the time 01:02:03.075 as "01:02:03.75000", rounds offsets, and refuses a time with a zone.
-cdef object _OWN_TIMES = orjson.OPT_PASSTHROUGH_DATETIME
-cdef object _OWN_TIMES_AND_DATACLASSES = orjson.OPT_PASSTHROUGH_DATETIME | orjson.OPT_PASSTHROUGH_DATACLASS
-cdef dict _modules = sys.modules
+# orjson writes the time 01:02:03.075 as "01:02:03.75000", rounds offsets, and refuses a time with a zone. It misses the
+# fields of a dataclass that are not in `__dict__`, and the items that a subclass of dict or list keeps elsewhere.
+cdef object _OWN_FORMS = orjson.OPT_PASSTHROUGH_DATETIME | orjson.OPT_PASSTHROUGH_DATACLASS | orjson.OPT_PASSTHROUGH_SUBCLASS
+
+# The result of `form_of` for each class.
+cdef dict _forms = {}
+
+cdef enum:
+    MAX_FORMS = 1024
 
 
 @cython.final
@@ -25,24 +34,24 @@ cdef class JsonText:
 cpdef bytes dump_json(object value):
     """Return a value as JSON text. Integers keep their digits, also beyond 64 bits. A Decimal becomes text."""
     try:
-        # orjson is faster with dataclasses, but takes those of pydantic for plain ones.
-        return _dumps_or_explain(
-            value, _convert, _OWN_TIMES_AND_DATACLASSES if "pydantic.dataclasses" in _modules else _OWN_TIMES)
+        return _dumps_or_explain(value, _convert)
     except TypeError as error:
-        if "64-bit" not in str(error):
+        if "64-bit" not in str(error) and "key must be str" not in str(error):
             raise
     try:
-        return _dumps_or_explain(_with_integers_as_text(value, 0), _convert_with_integers, _OWN_TIMES_AND_DATACLASSES)
+        return _dumps_or_explain(_adapted(value, 0), _convert_and_adapt)
     except ValueError as error:
         # Python limits the number of digits that it converts.
         raise TypeError(str(error)) from None
 
 
-cdef inline bytes _dumps_or_explain(object value, object convert, object options):
+cdef inline bytes _dumps_or_explain(object value, object convert):
     try:
-        return _dumps(value, convert, options)
+        return _dumps(value, convert, _OWN_FORMS)
     except TypeError as error:
         # orjson hides why the conversion failed, even if Ctrl-C has interrupted it.
+        if isinstance(error.__cause__, UnreadableField):
+            raise error.__cause__ from error.__cause__.__cause__
         if isinstance(error.__cause__, Exception) and "not JSON serializable" in str(error):
             raise TypeError(str(error.__cause__)) from error.__cause__
         if error.__cause__ is not None and not isinstance(error.__cause__, Exception):
@@ -51,15 +60,79 @@ cdef inline bytes _dumps_or_explain(object value, object convert, object options
 
 
 def _json_form(value, /):
-    return _iso_text(value) or json_form(value)
+    text = _iso_text(value)
+    if text is not None:
+        return text
+    cdef tuple form = _form_of(type(value))
+    fields = _simple_fields(value, form)
+    return form[0](value) if fields is None else fields
 
 
-def _json_form_with_integers(value, /):
-    return _with_integers_as_text(_json_form(value), 0)
+cdef tuple _form_of(object kind):
+    form = _forms.get(kind)
+    if form is None:
+        if len(_forms) >= MAX_FORMS:
+            _forms.clear()
+        form = _forms[kind] = form_of(kind)
+    return form
+
+
+cdef object _simple_fields(object value, tuple form):
+    # Return the fields of an ordinary dataclass, or None if the value needs the general way.
+    cdef tuple names = form[1]
+    cdef Py_ssize_t position = 0, at = 0
+    cdef PyObject* key
+    if names is None:
+        return None
+    if not form[2]:
+        own = value.__dict__
+        if type(own) is not dict:
+            return None
+        if len(<dict>own) == len(names):
+            while PyDict_Next(own, &position, &key, NULL) and key == <PyObject*>names[at]:
+                at += 1
+            if at == len(names):
+                return own
+        if not _follows(own, names):
+            return None
+    try:
+        return {name: getattr(value, name) for name in names}
+    except Exception:
+        return None
+
+
+cdef bint _follows(dict own, tuple names) except -1:
+    # Return whether all public keys are among the names, and in their order.
+    cdef Py_ssize_t at = 0
+    for name in own:
+        if not (<str?>name).startswith("_"):
+            while at < len(names) and names[at] != name:
+                at += 1
+            if at == len(names):
+                return False
+    return True
+
+
+def _adapted_json_form(value, /):
+    return _adapted(_json_form(value), 0)
+
+
+cdef object _adapted(object value, int depth):
+    # Return a copy without what orjson refuses: integers beyond 64 bits, and keys of a subclass of str. The limit is that
+    # of orjson, and ends a circular reference.
+    if depth > 255:
+        raise TypeError("the value is nested too deeply, or contains itself")
+    if type(value) is int:
+        return _Fragment(repr(value))
+    if type(value) is dict:
+        return record(plain_names(value), [_adapted(item, depth + 1) for item in (<dict>value).values()])
+    if type(value) is list or type(value) is tuple:
+        return [_adapted(item, depth + 1) for item in value]
+    return _adapted(value.value, depth + 1) if isinstance(value, Enum) else value
 
 
 cdef object _convert = _json_form
-cdef object _convert_with_integers = _json_form_with_integers
+cdef object _convert_and_adapt = _adapted_json_form
 
 
 def _has_no_form(value):
@@ -76,10 +149,13 @@ cdef str _in_field(object value, object is_bad):
 
 
 cdef bytes _event_json(object event):
-    if type(event) not in _PLAIN and hasattr(event, "model_dump_json"):
+    # Some dicts answer to each name of an attribute.
+    if type(event) not in _PLAIN and hasattr(type(event) if isinstance(event, dict) else event, "model_dump_json"):
         return _encoded_by_user(model_json(event), False)
     try:
         return dump_json(event)
+    except UnreadableField as error:
+        raise TypeError(f"event cannot be stored as JSON: {error}") from error.__cause__
     except TypeError as error:
         raise TypeError(
             f"event cannot be stored as JSON: {error}{_in_field(event, _has_no_form)}; convert it to text or a number, or "
@@ -117,6 +193,9 @@ cdef bint _has_infinity(object value, int depth) except -1:
         return False
     if isinstance(value, float) or is_kind(type(value), "numpy", "floating"):
         return abs(<double>value) == INFINITY
+    fields = _simple_fields(value, _form_of(type(value)))
+    if fields is not None:
+        return _has_infinity(fields, depth)
     for _, item in members_of(value):
         if _has_infinity(item, depth + 1):
             return True

@@ -3,16 +3,28 @@
 from __future__ import annotations
 
 import dataclasses
+import inspect
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime, time
+from enum import Enum
 from functools import lru_cache
+from operator import attrgetter
 from types import NoneType
 from typing import Any
 
 from orjson import Fragment
 
 from .model_json import has_own_form, model_json
+from .object_fields import (
+    has_only_slots,
+    is_django_model,
+    is_mapped,
+    object_reader,
+    public_fields,
+    read_field,
+    warn_of_private_fields,
+)
 
 # How many levels of a value an error names.
 MAX_PATH = 6
@@ -33,10 +45,31 @@ def json_form(value: Any) -> Any:
     raise TypeError(f"Type is not JSON serializable: {type(value).__name__}")
 
 
+def form_of(kind: type) -> tuple[Callable[[Any], Any], tuple[str, ...] | None, bool]:
+    """Return what the core needs to convert the values of a class quickly.
+
+    Returns:
+        The function that does the work of `json_form`.
+        The fields of a dataclass that the core may read itself, or None.
+        Whether they are slots. If not, `__dict__` is the JSON form whenever it has exactly these keys.
+    """
+    convert = _converter(kind) or json_form
+    if convert is not _object or not dataclasses.is_dataclass(kind):
+        return convert, None, False
+    warn_of_private_fields(kind)
+    names, has_slots = public_fields(kind), has_only_slots(kind)
+    computes = inspect.isfunction(kind.__getattribute__) or any(
+        inspect.isdatadescriptor(inspect.getattr_static(kind, name, None)) for name in names
+    )
+    return convert, None if is_mapped(kind) or (computes and not has_slots) else names, has_slots
+
+
 @lru_cache(maxsize=1024)
-def _converter(kind: type) -> Callable[[Any], Any] | None:
+def _converter(kind: Any) -> Callable[[Any], Any] | None:
+    if issubclass(kind, (Enum, str, int, list, dict)):
+        return _subclass_converter(kind)
     if dataclasses.is_dataclass(kind):
-        return _model if has_own_form(kind) else _dataclass_reader(kind)
+        return _model if has_own_form(kind) else _object
     if hasattr(kind, "model_dump_json"):
         return _model
     if is_kind(kind, "msgspec", "Struct"):
@@ -45,7 +78,28 @@ def _converter(kind: type) -> Callable[[Any], Any] | None:
         return lambda value: list(value) if value.ndim else value[()]
     if is_kind(kind, "pandas.api.extensions", "ExtensionArray"):
         return list
-    return _scalar_converter(kind) or _field_reader(kind)
+    return _object if _is_of_orm(kind) else _scalar_converter(kind) or _field_reader(kind)
+
+
+def _is_of_orm(kind: type) -> bool:
+    return is_mapped(kind) or is_django_model(kind)
+
+
+def _subclass_converter(kind: Any) -> Callable[[Any], Any] | None:
+    """Ask a container for its items. orjson would read the storage of the base class, which may be empty."""
+    if issubclass(kind, Enum):
+        return attrgetter("value")
+    if issubclass(kind, dict):
+        return _field_reader(kind)
+    if issubclass(kind, list):
+        # An array has no place for fields.
+        return None if _declared_fields(kind) else list
+    return str.__str__ if issubclass(kind, str) else int.__int__
+
+
+def _object(value: Any) -> dict[Any, Any]:
+    fields: Any = fields_of(value)
+    return {name: fields[name] for name in fields}
 
 
 def _scalar_converter(kind: type) -> Callable[[Any], Any] | None:
@@ -53,6 +107,8 @@ def _scalar_converter(kind: type) -> Callable[[Any], Any] | None:
         return lambda _: None
     if is_kind(kind, "decimal", "Decimal") or is_kind(kind, "uuid", "UUID"):
         return str
+    if is_kind(kind, "django.db.models.fields.files", "FieldFile"):
+        return attrgetter("name")
     if is_kind(kind, "numpy", "generic"):
         return _numpy_scalar
     if is_kind(kind, "pandas", "Timestamp"):
@@ -74,7 +130,10 @@ def _model(value: Any) -> Fragment:
 def _numpy_scalar(value: Any) -> Any:
     kind = value.dtype.kind
     if kind == "f":
-        return float(str(value))  # `item` would turn the float32 0.1 into 0.10000000149011612.
+        number = float(str(value))  # `item` would turn the float32 0.1 into 0.10000000149011612.
+        if value.itemsize > 8 and number == number and value not in (number, type(value)(repr(number))):
+            raise TypeError("a longdouble has more digits than a float")
+        return number
     if kind in "biu":
         return value.item()
     if kind in "Mm" and str(value) == "NaT":
@@ -99,36 +158,81 @@ def fields_of(value: Any) -> Mapping[Any, Any] | None:
     return None if read is None else read(value)
 
 
+def field_value(value: Any, name: str, absent: Any) -> Any:
+    """Return one field of a record, or `absent`. Raise `TypeError` if it cannot be read."""
+    if name in _declared_fields(type(value)):  # type: ignore[arg-type]
+        return read_field(value, name)
+    fields = fields_of(value)
+    return absent if fields is None else fields.get(name, absent)
+
+
+@lru_cache(maxsize=1024)
+def _declared_fields(kind: type) -> tuple[str, ...]:
+    if issubclass(kind, tuple):
+        return getattr(kind, "_fields", ())
+    return public_fields(kind) if dataclasses.is_dataclass(kind) and not issubclass(kind, dict) else ()
+
+
+def is_record(value: Any) -> bool:
+    """Return whether a value has named fields."""
+    return _field_reader(type(value)) is not None  # type: ignore[arg-type]
+
+
 @lru_cache(maxsize=1024)
 def _field_reader(kind: type) -> Callable[[Any], Mapping[Any, Any]] | None:
-    if dataclasses.is_dataclass(kind):
-        return _dataclass_reader(kind)
+    read = object_reader(kind)
+    if issubclass(kind, dict):
+        items = _dict_reader(kind)
+        return items if read is None else lambda value: _with_fields(items(value), read(value))
+    if read is not None:
+        return read
     if is_kind(kind, "pydantic.main", "BaseModel"):
         hidden = {name for name, field in getattr(kind, "model_fields", {}).items() if field.exclude}
         return lambda value: {name: one for name, one in value if name not in hidden}
     if is_kind(kind, "msgspec", "Struct"):
         return lambda value: {name: getattr(value, name) for name in value.__struct_fields__}
     if hasattr(kind, "_fields") and hasattr(kind, "_asdict"):  # Named tuples, and the rows of SQLAlchemy.
-        return lambda value: record(value._fields, value)
+        return lambda value: record(_column_names(tuple(value._fields)), value)
+    if is_kind(kind, "sqlalchemy", "RowMapping"):
+        return lambda value: record(_column_names(tuple(value.keys())), value.values())
     if is_kind(kind, "sqlite3", "Row"):
         return lambda value: record(value.keys(), value)
+    if issubclass(kind, Mapping) and hasattr(kind, "multi_items"):  # Starlette's `items` hides repeated names.
+        return lambda value: _record_of(value.multi_items())
     if issubclass(kind, Mapping) or is_kind(kind, "asyncpg", "Record"):
-        return lambda value: record(list(value.keys()), value.values())
+        return lambda value: _record_of(value.items())
     return None
 
 
-def _dataclass_reader(kind: type) -> Callable[[Any], Mapping[str, Any]]:
-    """Return a function that gets the same fields as orjson does."""
-    names = [field.name for field in dataclasses.fields(kind) if not field.name.startswith("_")]
-    if "__slots__" in vars(kind):
-        return lambda value: {name: getattr(value, name) for name in names}
-    public = frozenset(names)
+def _dict_reader(kind: Any) -> Callable[[Any], dict[Any, Any]]:
+    # The methods come from the class, because some dicts show a key such as "items" as an attribute.
+    if hasattr(kind, "getlist") and hasattr(kind, "lists"):
+        # In Django and Werkzeug, `items` has only one value of each list.
+        return lambda value: dict(kind.lists(value))
+    if inspect.isfunction(kind.items):
+        return lambda value: _record_of(kind.items(value))
+    if kind.__getitem__ is dict.__getitem__ and kind.__iter__ is dict.__iter__:
+        return dict.copy
+    # A cache may change its order when it is read.
+    return lambda value: {name: value[name] for name in list(value)}
 
-    def read(value: Any) -> Mapping[str, Any]:
-        found: dict[str, Any] = value.__dict__
-        return found if public.issuperset(found) else {name: one for name, one in found.items() if name[:1] != "_"}
 
-    return read
+def _with_fields(items: dict[Any, Any], fields: Mapping[str, Any]) -> dict[Any, Any]:
+    return items | {name: fields[name] for name in fields if name not in items}
+
+
+def _record_of(items: Iterable[tuple[Any, Any]]) -> dict[Any, Any]:
+    pairs = list(items)
+    found = dict(pairs)
+    return found if len(found) == len(pairs) else record(*zip(*pairs, strict=True))
+
+
+def plain_names(names: Iterable[Any]) -> list[Any]:
+    """Return keys as orjson takes them. It refuses a subclass of str, such as the name of a column of SQLAlchemy."""
+    return [name if type(name) is str or not isinstance(name, str) else json_form(name) for name in names]
+
+
+_column_names = lru_cache(maxsize=1024)(plain_names)
 
 
 def record(names: Iterable[Any], values: Iterable[Any]) -> dict[Any, Any]:
@@ -172,7 +276,10 @@ def is_nan(value: Any) -> bool:
     return is_kind(type(value), "decimal", "Decimal") and bool(value.is_nan())
 
 
+@lru_cache(maxsize=1024)
 def _is_typed(kind: type) -> bool:
+    if issubclass(kind, Enum | str | int | list) or _is_of_orm(kind):
+        return True
     return dataclasses.is_dataclass(kind) or hasattr(kind, "model_dump_json") or is_kind(kind, "msgspec", "Struct")
 
 

@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from typing import Any
 
+from .object_fields import load_columns
+
 log = logging.getLogger("rqfast")
 
 # What pydantic writes in place of a secret.
@@ -19,6 +21,8 @@ _named_secrets: set[tuple[str, str, str]] = set()
 
 def model_json(model: Any) -> str | bytes:
     """Return the JSON text of an object with `model_dump_json`, or of a dataclass of pydantic."""
+    if "_sa_instance_state" in getattr(model, "__dict__", ()):  # A table of SQLModel.
+        load_columns(model)
     text = _dump(model)
     if not hasattr(model, "__pydantic_serializer__"):
         return text
@@ -31,7 +35,7 @@ def model_json(model: Any) -> str | bytes:
     return text
 
 
-def has_own_form(kind: type) -> bool:
+def has_own_form(kind: Any) -> bool:
     """Return True for a dataclass of pydantic that could not read the plain values of its fields."""
     return "__pydantic_serializer__" in vars(kind) and _schema_has(kind, _is_encoded)
 

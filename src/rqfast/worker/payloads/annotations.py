@@ -19,7 +19,10 @@ def unwrapped(type_: Any) -> Any:
         return unwrapped(type_.__supertype__)
     if origin is typing.Annotated or (getattr(origin, "_name", None) in _QUALIFIERS):
         return unwrapped(typing.get_args(type_)[0])
-    return type_
+    if origin is not None and is_kind(class_of(type_), "sqlalchemy.orm", "Mapped"):
+        return unwrapped(typing.get_args(type_)[0])
+    # A field whose annotation is a descriptor converts its value itself.
+    return Any if hasattr(class_of(type_), "__set__") else type_
 
 
 def aliased(type_: Any) -> Any:

@@ -249,7 +249,7 @@ def _dataclass(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[Any]
     def make(value: Any) -> Any:
         made = create(value)
         for name in later.keys() & value.keys():
-            with suppress(ValueError, TypeError):  # The class has its own value for this field.
+            with suppress(ValueError, TypeError, AttributeError):  # The class has its own value for this field.
                 if not hasattr(made, name) or dump_json(getattr(made, name)) != dump_json(value[name]):
                     convert = later[name]
                     object.__setattr__(made, name, value[name] if convert is None else convert(value[name]))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import typing
 from collections.abc import Callable
+from dataclasses import is_dataclass
 from functools import partial
 from itertools import chain
 from typing import Any
@@ -54,9 +55,11 @@ class _Keys:
         fields = getattr(type_, "__pydantic_fields__", {})
         config = getattr(type_, "model_config", None) or getattr(type_, "__pydantic_config__", {})
         names = _written_names(fields, config)
-        self.computed = (
-            _written_names(getattr(type_, "model_computed_fields", {}), config) if config.get("extra") else {}
-        )
+        # A dataclass takes a field with init=False for an extra one, as a model does with a computed field.
+        own = {name: one for name, one in fields.items() if is_dataclass(type_) and getattr(one, "init", None) is False}
+        computed = own | getattr(type_, "model_computed_fields", {})
+        self.computed = _written_names(computed, config) if config.get("extra") else {}
+        names = {key: name for key, name in names.items() if key not in self.computed}
         self.inner = {key: _classes_in(fields[name].annotation) for key, name in names.items()}
         self.is_root = getattr(type_, "__pydantic_root_model__", False)
         aliases = {name: field.validation_alias for name, field in fields.items()}
