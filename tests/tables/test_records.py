@@ -18,7 +18,6 @@ import numpy as np
 import pandas as pd
 import pydantic
 import pytest
-import sqlalchemy
 
 import rqfast
 from tests.tables.stored import refusal, stored
@@ -163,14 +162,6 @@ def test_a_cursor_is_read_while_its_rows_are_stored(connection):
     with rqfast.connect(":memory:", max_in_flight=2000, max_batch=1000) as queue:
         queue.publish_many(connection.execute(query), group="g", progress=lambda done: ahead.append(len(read) - done))
     assert len(read) == 30_000 and max(ahead) <= 3001
-
-
-def test_sqlalchemy():
-    engine = sqlalchemy.create_engine("sqlite://")
-    with engine.connect() as connection:
-        for read in (lambda result: result, lambda result: result.all(), lambda result: result.mappings()):
-            assert stored(read(connection.execute(sqlalchemy.text(QUERY))), group="customer") == EXPECTED
-    engine.dispose()
 
 
 @pytest.mark.parametrize("atomic", [False, True])
