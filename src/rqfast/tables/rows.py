@@ -8,11 +8,12 @@ from typing import Any
 
 from .._core import check_id, row_json
 from ..errors import InvalidMessage
-from ..json_forms import fields_of, plain_row
+from ..json_forms import field_value, fields_of, plain_row
 from ..messages import Message, PublishItem, RowField
 from ..text import listed
 from .ids import id_text
 from .pieces import Piece
+from .query_results import inner_records
 from .sources import parts_of, table_reader
 
 _ABSENT: Any = object()
@@ -55,6 +56,8 @@ class RowMessages:
             return chain.from_iterable(map(self._piece, read(part)))
         if isinstance(part, Message):
             raise self._error("a Message has its own group; omit group=", "group")
+        if type(part) is not dict and isinstance(self._group, str) and (records := inner_records(part)):
+            return chain.from_iterable(map(self._part, records))
         return (self._message(part, part, type(part) is bytes),)
 
     def _piece(self, piece: Piece) -> Iterable[PublishItem]:
@@ -107,15 +110,14 @@ class RowMessages:
 
     def _value(self, row: Any, name: str, argument: str) -> Any:
         try:
-            fields = fields_of(row)
+            value = field_value(row, name, _ABSENT)
         except TypeError as error:
             raise self._error(str(error), "event") from None
-        value = _ABSENT if fields is None else fields.get(name, _ABSENT)
         if value is _ABSENT and not isinstance(row, dict | tuple | list | str):
             value = getattr(row, name, _ABSENT)  # A property, or a field that is not stored.
         if value is not _ABSENT:
             return value
-        if fields is None:
+        if (fields := fields_of(row)) is None:
             raise self._error(
                 f"a row must have named fields, such as a dict or a dataclass, got {type(row).__name__}", argument
             )

@@ -44,6 +44,7 @@ from ..old_forms import TransportType
 from ..options import TransportOptions
 from ..redaction import repr_of
 from ..schedules import Rule
+from ..tables.query_results import prefer_async
 from .admin import AdminFactory, R
 from .operations import OperationFactory, lease_list, lost_leases, message_list, reported, seqs_or_raise
 from .publish_hooks import UNOBSERVED, PublishCall, PublishHooks
@@ -246,7 +247,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         """
         with self._hooks.many() if self._hooks else UNOBSERVED as sending:
             validation.validate_publish_many(atomic, with_statements, resume, progress, trust_position)
-            iterable = self._operations.items(iterable, group, key, dedup_id)
+            iterable = self._operations.items(prefer_async(iterable), group, key, dedup_id)
             if atomic:
                 return sending.follow(self._publish_atomic(sending.messages(iterable), with_statements, progress))
             dispatcher, outgoing = self._dispatcher, self._outgoing

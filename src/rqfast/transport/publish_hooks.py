@@ -87,7 +87,8 @@ class PublishCall:
         """Return messages with the added headers."""
         if not self.added:
             return items
-        return self._messages_async(items) if isinstance(items, AsyncIterable) else map(self._message, items)
+        is_async = isinstance(items, AsyncIterable) and not hasattr(items, "__iter__")
+        return self._messages_async(items) if is_async else map(self._message, items)
 
     @property
     def add_headers(self) -> Callable[[Any], Any] | None:
