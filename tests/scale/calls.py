@@ -238,7 +238,7 @@ def stored_procedures(queue: Queue, counted: Counted) -> None:
         program = shortest_program(StatementTexts(database.statements.queue, False), request, 0.0)
         follow = [database.statements.queue["lane_follow"], request.lane, 0, 1, request.lane, 0]
         with counted(name):
-            database._transaction([follow, *program.statements(database.clock.now())])
+            database._writer.transaction([follow, *program.statements(database.clock.now())])
 
     # This creates the index of the prefix.
     claims(queue, counted, prefix="b/")

@@ -19,7 +19,9 @@ import rqfast
 
 EXIT = 9
 BACKENDS = Path(rqfast.__file__).parent / "backends"
-SENDERS = {str(BACKENDS / "sqlite" / "database.py"): "sqlite", str(BACKENDS / "rqlite" / "lane.py"): "rqlite"}
+SENDERS = {str(BACKENDS / "rqlite" / "lane.py"): "rqlite"} | {
+    str(BACKENDS / "sqlite" / f"{name}.py"): f"sqlite-{name}" for name in ("database", "writer", "schema", "clock")
+}
 
 
 class Tracer:

@@ -15,9 +15,7 @@ import uuid
 import weakref
 from collections.abc import Hashable
 from contextlib import suppress
-from functools import partial
 from itertools import count
-from operator import call
 from typing import Any
 
 import orjson
@@ -37,29 +35,19 @@ from ...errors import (
     Undecided,
 )
 from ...options import TransportOptions, default_worker_id
-from ...sql import Statements, migrations
-from ...sql.names import harel_prefix
+from ...sql import Statements
 from ..base import Query
-from ..clock import (
-    IDLE_THRESHOLD,
-    JUMP_THRESHOLD,
-    OBSERVE_SECONDS,
-    QueueClock,
-    Reading,
-    boot_clock,
-    log_refused,
-    needs_jump,
-    time_from_boot,
-)
-from ..other_queues import other_queues
+from ..clock import QueueClock
 from ..upkeep import Upkeep
+from .clock import start_clock
 from .connection import Connection
-from .errors import check_writable, is_busy, is_full, is_missing, translate_error
+from .errors import check_writable, is_busy, is_missing, translate_error
 from .files import warn_of_links
 from .reader import SqliteReader, read_snapshot
-from .reserve import FOLLOW_UP, NEW, NO_LOAD, Load, Reserve, Steps
+from .reserve import NEW, Load, Reserve
+from .schema import SqliteSchema
 from .shrink import Shrinker
-from .space import INCREMENTAL, MB, empty_log, pragma
+from .writer import SqliteWriter
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -70,39 +58,6 @@ MAX_BATCH_SIZE = 2 << 20
 SHORT_BUSY_TIMEOUT = 0.1
 # The same for the upkeep. The next batch tries it again.
 UPKEEP_BUSY_TIMEOUT = 0.05
-# SQLite cuts a larger write-ahead log to this size when it starts again at its beginning.
-MAX_LOG = 64 * MB
-
-
-def _checkpoint_pages(synchronous: str) -> int:
-    """Return after how many pages SQLite copies the write-ahead log into the file."""
-    # With NORMAL, it waits for the disk only then. Its default of 1,000 pages is reached after about 150 claims.
-    return 4000 if synchronous == "NORMAL" else 1000
-
-
-def _prepare(is_file: bool, synchronous: str, busy_timeout: float, db: sqlite3.Connection) -> None:
-    """Set up a connection for writes."""
-    # Switching to WAL needs an exclusive lock, and SQLite does not wait for it.
-    give_up = time.monotonic() + busy_timeout
-    while True:
-        try:
-            if is_file and not pragma(db, "page_count"):
-                # Only a new file gets this setting. Any other may belong to the user's application.
-                db.execute(f"PRAGMA auto_vacuum={INCREMENTAL}")
-            db.execute("PRAGMA journal_mode=WAL").fetchall()
-            break
-        except sqlite3.Error as error:
-            if not is_busy(error) or time.monotonic() > give_up:
-                raise
-            time.sleep(0.01)
-    db.execute(f"PRAGMA synchronous={synchronous}")
-    db.execute(f"PRAGMA wal_autocheckpoint={_checkpoint_pages(synchronous)}").fetchall()
-    db.execute(f"PRAGMA journal_size_limit={MAX_LOG}").fetchall()
-    if pragma(db, "auto_vacuum") == INCREMENTAL and pragma(db, "secure_delete"):
-        # Some builds of SQLite overwrite free pages. In such a file, that makes claims of large events a fifth slower.
-        db.execute("PRAGMA secure_delete=FAST").fetchall()
-    # Keep temporary data in memory, so that a killed process leaves no files behind.
-    db.execute("PRAGMA temp_store=MEMORY")
 
 
 def _drop(connections: list[Connection], shrinker: Shrinker) -> None:
@@ -110,19 +65,6 @@ def _drop(connections: list[Connection], shrinker: Shrinker) -> None:
         connection.drop()
     # If two connections close at the same moment, neither removes the log.
     shrinker.stop_soon()
-
-
-def _commit(db: sqlite3.Connection, rows: list[Any]) -> None:
-    # No signal can interrupt this C code. So after a Ctrl-C, the None shows that the commit took effect.
-    rows.extend(map(call, (db.commit,)))
-
-
-def _load(adds: Batch | Load) -> Load:
-    """Return what a transaction adds."""
-    if isinstance(adds, Load):
-        return adds
-    share = NEW if adds.new_rows else FOLLOW_UP if adds.adds_messages else 0.0
-    return Load(share, adds.size, adds.rows, adds.new_rows == adds.rows)
 
 
 class SqliteDatabase:
@@ -143,23 +85,20 @@ class SqliteDatabase:
         self._decode = options.decoder
         self._worker_id = ""
         self._texts = StatementTexts(self.statements.queue, False, self.statements.operate, self.statements.operations)
-        self._writer = Connection(path, busy_timeout, partial(_prepare, self.is_file, synchronous, busy_timeout))
+        self._writer = SqliteWriter(path, self.statements, synchronous, busy_timeout)
+        self._schema = SqliteSchema(self._writer, self.statements, options.queue, options.create)
+        self.reserve: Reserve = self._writer.reserve
         # A database in memory has one connection.
         # Else slow reads have their own, so that the reads of claims never wait for them.
         self._readers = [] if path == ":memory:" else [SqliteReader(path, busy_timeout) for _ in ("quick", "slow")]
-        self._files = [*(reader.connection for reader in self._readers), self._writer] if self._readers else []
-        self.reserve: Reserve = Reserve(path, self.statements)
-        # The log ends with a whole transaction, so it gets a little longer than SQLite's limit.
-        self._shrinker = Shrinker(path, _checkpoint_pages(synchronous) * 5000)
+        self._files = [one.connection for one in self._readers] + [self._writer.connection] if self._readers else []
         self._has_freed = False
         self._locked_since = math.inf
-        self._finalizer = weakref.finalize(self, _drop, self._files, self._shrinker)
+        self._finalizer = weakref.finalize(self, _drop, self._files, self._writer.shrinker)
         self._finalizer.atexit = False
         self.closed: bool = False
         # The process that has opened the queue.
         self._pid = 0
-        self._statement_index = -1
-        self._phase = "begin"
         self._lane = ""
         self._request_number = 0
         # The names and numbers of single calls are only in the tokens of their claims.
@@ -177,15 +116,18 @@ class SqliteDatabase:
             raise QueueMissing(f"there is no file {self.path}")
         check_writable(self.path)
         self._worker_id = default_worker_id()
-        is_first = self._writer.may_create = not self._lane
+        is_first = self._writer.connection.may_create = not self._lane
         try:
             self.closed, self._pid = False, os.getpid()
-            self._open_queue()
+            self._schema.prepare()
+            start_clock(self._writer, self.statements, self.clock)
+            self._lane, self._request_number = self._new_lane(), 0
+            self._schema.forget_statistics()
         except BaseException as error:
             self._pid = 0
             if is_first:
-                self._shrinker.stop()
-                self._writer.close()
+                self._writer.shrinker.stop()
+                self._writer.connection.close()
             if isinstance(error, sqlite3.Error):
                 raise self.as_error(error, "open") from error
             raise
@@ -205,114 +147,21 @@ class SqliteDatabase:
         for reader in self._readers:
             reader.close()
         try:
-            self._shrinker.stop()
+            self._writer.shrinker.stop()
             if must_shrink:
-                self._shrinker.finish(self._writer)
+                self._writer.shrinker.finish(self._writer.connection)
         finally:
-            self._writer.close()
+            self._writer.connection.close()
         # Once the queue is closed, freeing it must run no Python code.
         self._finalizer.detach()
 
     def drop(self) -> None:
         """Close the files from a finalizer."""
-        _drop(self._files, self._shrinker)
-
-    def _open_queue(self) -> None:
-        while True:
-            version = migrations.stored_version(self._registry(), self.queue, self._create)
-            if not migrations.needs_upgrade(version):
-                break
-            existing = [row[0] for row in self.read(*migrations.existing_query(self.statements))]
-            try:
-                self._transaction(
-                    migrations.upgrade_statements(
-                        self.statements, self.queue, version, existing, beside_old=self._has_old_workers(), in_file=True
-                    ),
-                    adds=NO_LOAD if self.statements.names["messages"] in existing else Load(NEW, is_queue=True),
-                )
-            except sqlite3.DatabaseError as error:
-                if not migrations.lost_race(str(error)):
-                    raise
-        opening = self.statements.opening
-        if not self.read(opening["objects"], '["rqfast_database"]'):
-            # The identity is only used if the file is loaded into a cluster.
-            self._transaction(migrations.identifying(self.statements))
-        objects = self.read(opening["objects"], orjson.dumps(migrations.expected(self.statements)).decode())
-        columns = self.read(opening["columns"])
-        migrations.check_complete(self.statements, self.queue, (r[0] for r in objects), (r[0] for r in columns))
-        self._start_clock()
-        self._lane, self._request_number = self._new_lane(), 0
-        self._forget_statistics()
-
-    def _create_other_queues(self, batch: Batch) -> None:
-        """Create the queues that a batch publishes into. No other transport could do that in memory."""
-        for queue in other_queues(batch):
-            version = migrations.stored_version(self._registry(), queue, True)
-            if migrations.needs_upgrade(version):
-                statements = Statements(queue)
-                existing = [row[0] for row in self.read(*migrations.existing_query(statements))]
-                self._transaction(
-                    migrations.upgrade_statements(statements, queue, version, existing, beside_old=False, in_file=True)
-                )
-
-    def _has_old_workers(self) -> bool:
-        """Return True if legacy workers may use the queue. Its tables are older than rqfast or belong to harel."""
-        names = orjson.dumps([self.statements.names["messages"]]).decode()
-        return harel_prefix(self.queue) is not None or bool(self.read(self.statements.opening["objects"], names))
-
-    def _forget_statistics(self) -> None:
-        """Remove the planner statistics of the queue's tables. They can cause full table scans."""
-        opening = self.statements.opening
-        tables = orjson.dumps(migrations.expected(self.statements)).decode()
-        if self.read(opening["statistics_there"])[0][0] and self.read(opening["statistics_read"], tables)[0][0]:
-            self._transaction([[opening["statistics_delete"], tables]])
-            self.read(opening["statistics_reload"])
-
-    def _registry(self) -> list[list[Any]]:
-        opening = self.statements.opening
-        there = self.read(opening["registry_there"])[0][0]
-        registry = self.read(opening["registry_versions"]) if there else []
-        if migrations.is_missing(registry, self.queue):
-            prefixes = [row[0] for row in self.read(opening["harel_there"])]
-            used = [one for one in prefixes if self.read(migrations.harel_in_use(one))[0][0]]
-            migrations.check_harel(prefixes, used, self.queue, self._create)
-        return registry
-
-    def _start_clock(self) -> None:
-        if self.clock.source is not None:
-            return
-        reading, wall, boot = self._read_clock(), time.time(), boot_clock()
-        start = time_from_boot(reading, boot) or 0.0
-        # If the wall clock was wrong at boot and was corrected later, an idle queue follows it.
-        is_idle = reading.t > 0.0 and start - reading.t > IDLE_THRESHOLD
-        # Without any anchor, clients may be running that set none. After a reboot, no client is left.
-        if reading.boot is None or (is_idle and wall - start > JUMP_THRESHOLD):
-            start, boot = max(start, self._advance_clock(reading, wall)), boot_clock()
-        elif not start:
-            start = max(reading.t, wall)
-        self._transaction([[self.statements.opening["boot_anchor"], boot[0], start - boot[1], reading.boot_t]])
-        self.clock.saw(time_from_boot(self._read_clock(), boot_clock()) or start)
-
-    def _advance_clock(self, reading: Reading, wall: float) -> float:
-        """Move t past the time without clients. Return the time to start from."""
-        if not needs_jump(reading, wall):
-            return max(reading.t, wall)
-        if reading.held:
-            time.sleep(OBSERVE_SECONDS)
-            wall += OBSERVE_SECONDS
-        self._transaction([[self.statements.opening["clock_jump"], reading.t, wall, int(reading.held)]])
-        now = self._read_clock().t
-        if wall - now > JUMP_THRESHOLD:
-            log_refused(wall - now, "this machine")
-        return now
-
-    def _read_clock(self) -> Reading:
-        t, boot, boot_t, held = self.read(self.statements.opening["clock"])[0]
-        return Reading(float(t), boot, boot_t, bool(held))
+        _drop(self._files, self._writer.shrinker)
 
     def _new_lane(self) -> str:
         name = uuid.uuid4().hex[:16]
-        self._transaction([self.lane_statements(name)[0], *self._upkeep.at_opening(name)])
+        self._open_writer().transaction([self.lane_statements(name)[0], *self._upkeep.at_opening(name)])
         return name
 
     # -- running ------------------------------------------------------------------------------------------
@@ -324,10 +173,10 @@ class SqliteDatabase:
             Locked: the database stayed locked. Nothing was applied.
             StatementError, SchemaError: SQLite refused. Nothing was applied.
         """
-        self._connection()
+        self._open_writer()
         self._keep_up()
         if self.path == ":memory:":
-            self._create_other_queues(batch)
+            self._schema.create_other_queues(batch)
         since, self._locked_since = min(batch.since, self._locked_since), math.inf
         # Calls that have waited already may have little time left.
         is_short = batch.stream_calls == batch.rows or time.monotonic() - since > SHORT_BUSY_TIMEOUT
@@ -340,10 +189,11 @@ class SqliteDatabase:
             rows: list[Any] = []
             self._sent = batch, program, rows
             try:
-                self._transaction(program.statements(self.clock.now()), rows, timeouts, batch)
+                self._writer.transaction(program.statements(self.clock.now()), rows, timeouts, batch)
             except sqlite3.Error as error:
-                name = program.names[self._statement_index] if self._statement_index >= 0 else self._phase
-                if attempt == 1 and self._statement_index == 0 and "NOT NULL" in str(error):
+                index = self._writer.statement_index
+                name = program.names[index] if index >= 0 else self._writer.phase
+                if attempt == 1 and index == 0 and "NOT NULL" in str(error):
                     # The lane was pruned after a day of silence, and nothing was applied.
                     self._lane, self._request_number = self.add_lane(), 0
                     continue
@@ -399,7 +249,7 @@ class SqliteDatabase:
     def recover(self, batch: Batch) -> Reply | None:
         """Return the reply to an interrupted batch, or None if it was not applied and can run again."""
         try:
-            self._connection().run(sqlite3.Connection.rollback)
+            self._open_writer().connection.run(sqlite3.Connection.rollback)
         except sqlite3.Error as error:
             raise self.as_error(error, "rollback") from error
         if self._sent is None or self._sent[0] is not batch:
@@ -435,7 +285,7 @@ class SqliteDatabase:
         empty = merge(self._texts, [Request(request.lane, request.number)]).statements(self.clock.now())
         timeouts = None if waiting is None else self._lock_timeouts(waiting.since, waiting.stream_calls == waiting.rows)
         try:
-            self._transaction(empty, timeouts=timeouts)
+            self._open_writer().transaction(empty, timeouts=timeouts)
             return None
         except sqlite3.IntegrityError:
             # An earlier call of this method may have taken the number.
@@ -455,7 +305,7 @@ class SqliteDatabase:
         adds = Load(NEW if any(request.publish_count or request.after_claims for request in requests) else 0.0)
         self._has_freed = True
         try:
-            replies = program.replies(self._transaction(program.statements(self.clock.now()), adds=adds))
+            replies = program.replies(self._open_writer().transaction(program.statements(self.clock.now()), adds=adds))
         except sqlite3.Error as error:
             raise self.as_error(error, "shared transaction") from error
         assert replies is not None
@@ -487,8 +337,8 @@ class SqliteDatabase:
             return
         left = None
         try:
-            self._transaction(self._upkeep.round(self._prune_start), timeouts=(UPKEEP_BUSY_TIMEOUT,) * 2)
-            self._forget_statistics()
+            self._open_writer().transaction(self._upkeep.round(self._prune_start), timeouts=(UPKEEP_BUSY_TIMEOUT,) * 2)
+            self._schema.forget_statistics()
             [[left]] = self.read(*self._upkeep.left())
         except sqlite3.Error as error:
             if is_busy(error):
@@ -515,7 +365,7 @@ class SqliteDatabase:
         """Return a value that changes when another connection commits. It also changes if it cannot be read."""
         try:
             # Each opening, as after a fork, counts from the start.
-            return self.read(self.statements.opening["data_version"]), self._writer.openings
+            return self.read(self.statements.opening["data_version"]), self._writer.connection.openings
         except (sqlite3.Error, Closed):
             # The poll that follows reports the error to the callers.
             return object()
@@ -536,7 +386,7 @@ class SqliteDatabase:
             if self._readers:
                 self.refuse_nested()
                 return self._readers[query.may_be_slow].ask(query.statements)
-            return self._connection().run(lambda db: read_snapshot(db, query.statements))
+            return self._open_writer().connection.run(lambda db: read_snapshot(db, query.statements))
         except sqlite3.Error as error:
             raise self.as_error(error, query.names[0]) from error
 
@@ -548,79 +398,15 @@ class SqliteDatabase:
             raise self.as_error(error, name) from error
 
     def read(self, text: str, *parameters: object) -> list[list[Any]]:
-        return self._connection().run(lambda db: list(map(list, db.execute(text, parameters))))
+        return self._open_writer().read(text, *parameters)
 
-    def _connection(self) -> Connection:
+    def _open_writer(self) -> SqliteWriter:
         if self.closed:
             raise Closed("this transport was closed")
         if self._pid != os.getpid():
             # A child needs its own lane and worker id.
             self.open()
         return self._writer
-
-    def _transaction(
-        self,
-        program: list[list[Any]],
-        rows: list[Any] | None = None,
-        timeouts: tuple[float, float] | None = None,
-        adds: Batch | Load = NO_LOAD,
-    ) -> list[list[Any]]:
-        """Run statements. Add the rows of each to `rows`, and None after the commit."""
-        # `run` has checked the connection for the transactions of batches.
-        connection = self._connection() if rows is None else self._writer
-        self._statement_index, self._phase = -1, "begin"
-        return connection.run(partial(self._write, program, [] if rows is None else rows, timeouts, adds))
-
-    def _write(
-        self,
-        program: list[list[Any]],
-        rows: list[Any],
-        timeouts: tuple[float, float] | None,
-        adds: Batch | Load,
-        db: sqlite3.Connection,
-    ) -> list[list[Any]]:
-        # This runs again if a signal handler forks.
-        rows.clear()
-        lock = self._writer.write_lock()
-        try:
-            for_turn, for_lock = timeouts or (self.busy_timeout, self.busy_timeout)
-            lock.acquire(for_turn)
-            must_measure = not self.reserve.is_trusted(adds.size)
-            is_tight = must_measure and self.reserve.is_tight(adds.size)
-            if not is_tight:
-                try:
-                    self._writer.begin(for_lock)
-                    self._execute(db, program, rows)
-                    _commit(db, rows)
-                except sqlite3.Error as error:
-                    is_tight = is_full(error) and self.is_file
-                    if not is_tight:
-                        raise
-                    empty_log(db)
-            if is_tight:
-                begin = partial(self._writer.begin, for_lock)
-                execute = partial(self._execute, db, self._leasing_at_once(program), rows)
-                self.reserve.write(db, _load(adds), Steps(begin, execute, partial(_commit, db, rows)))
-        except BaseException:
-            self._writer.roll_back()
-            raise
-        finally:
-            lock.release()
-        if must_measure and self.is_file:
-            self.reserve.note_event(adds.size // adds.rows)
-            self._shrinker.watch(db)
-        return rows[:-1]
-
-    def _leasing_at_once(self, program: list[list[Any]]) -> list[list[Any]]:
-        """Let claims lease all messages of their runs. A claim can take fewer if that does not fit, a nack cannot."""
-        leases = self.statements.queue["run_claim_leases"]
-        return [[*statement[:2], True] if statement[0] == leases else statement for statement in program]
-
-    def _execute(self, db: sqlite3.Connection, program: list[list[Any]], rows: list[Any]) -> None:
-        rows.clear()
-        for self._statement_index, statement in enumerate(program):
-            rows.append(list(map(list, db.execute(statement[0], statement[1:]))))
-        self._statement_index, self._phase = -1, "commit"
 
     def as_error(self, error: sqlite3.Error, doing: str) -> RqfastError:
         """Translate a SQLite error for the caller."""

@@ -1,0 +1,151 @@
+"""Runs transactions on the connection that writes, in turn with other processes and within the room on the volume."""
+
+from __future__ import annotations
+
+import sqlite3
+import time
+from functools import partial
+from operator import call
+from typing import Any
+
+from ..._core import Batch
+from ...sql import Statements
+from .connection import Connection
+from .errors import is_busy, is_full
+from .reserve import FOLLOW_UP, NEW, NO_LOAD, Load, Reserve, Steps
+from .shrink import Shrinker
+from .space import INCREMENTAL, MB, empty_log, pragma
+
+# SQLite cuts a larger write-ahead log to this size when it starts again at its beginning.
+MAX_LOG = 64 * MB
+
+
+def _checkpoint_pages(synchronous: str) -> int:
+    """Return after how many pages SQLite copies the write-ahead log into the file."""
+    # With NORMAL, it waits for the disk only then. Its default of 1,000 pages is reached after about 150 claims.
+    return 4000 if synchronous == "NORMAL" else 1000
+
+
+def _prepare(is_file: bool, synchronous: str, busy_timeout: float, db: sqlite3.Connection) -> None:
+    """Set up a connection for writes."""
+    # Switching to WAL needs an exclusive lock, and SQLite does not wait for it.
+    give_up = time.monotonic() + busy_timeout
+    while True:
+        try:
+            if is_file and not pragma(db, "page_count"):
+                # Only a new file gets this setting. Any other may belong to the user's application.
+                db.execute(f"PRAGMA auto_vacuum={INCREMENTAL}")
+            db.execute("PRAGMA journal_mode=WAL").fetchall()
+            break
+        except sqlite3.Error as error:
+            if not is_busy(error) or time.monotonic() > give_up:
+                raise
+            time.sleep(0.01)
+    db.execute(f"PRAGMA synchronous={synchronous}")
+    db.execute(f"PRAGMA wal_autocheckpoint={_checkpoint_pages(synchronous)}").fetchall()
+    db.execute(f"PRAGMA journal_size_limit={MAX_LOG}").fetchall()
+    if pragma(db, "auto_vacuum") == INCREMENTAL and pragma(db, "secure_delete"):
+        # Some builds of SQLite overwrite free pages. In such a file, that makes claims of large events a fifth slower.
+        db.execute("PRAGMA secure_delete=FAST").fetchall()
+    # Keep temporary data in memory, so that a killed process leaves no files behind.
+    db.execute("PRAGMA temp_store=MEMORY")
+
+
+def _commit(db: sqlite3.Connection, rows: list[Any]) -> None:
+    # No signal can interrupt this C code. So after a Ctrl-C, the None shows that the commit took effect.
+    rows.extend(map(call, (db.commit,)))
+
+
+def _load(adds: Batch | Load) -> Load:
+    """Return what a transaction adds."""
+    if isinstance(adds, Load):
+        return adds
+    share = NEW if adds.new_rows else FOLLOW_UP if adds.adds_messages else 0.0
+    return Load(share, adds.size, adds.rows, adds.new_rows == adds.rows)
+
+
+class SqliteWriter:
+    """The connection for writes. One thread may use it at a time.
+
+    Attributes:
+        statement_index: the position of the statement that has failed, or -1.
+        phase: "begin" or "commit", if the transaction has failed outside its statements.
+    """
+
+    def __init__(self, path: str, statements: Statements, synchronous: str, busy_timeout: float) -> None:
+        self._is_file = path != ":memory:"
+        self._statements = statements
+        self._busy_timeout = busy_timeout
+        prepare = partial(_prepare, self._is_file, synchronous, busy_timeout)
+        self.connection: Connection = Connection(path, busy_timeout, prepare)
+        self.reserve: Reserve = Reserve(path, statements)
+        # The log ends with a whole transaction, so it gets a little longer than SQLite's limit.
+        self.shrinker: Shrinker = Shrinker(path, _checkpoint_pages(synchronous) * 5000)
+        self.statement_index: int = -1
+        self.phase: str = "begin"
+
+    def read(self, text: str, *parameters: object) -> list[list[Any]]:
+        """Return the rows of one statement."""
+        return self.connection.run(lambda db: list(map(list, db.execute(text, parameters))))
+
+    def transaction(
+        self,
+        program: list[list[Any]],
+        rows: list[Any] | None = None,
+        timeouts: tuple[float, float] | None = None,
+        adds: Batch | Load = NO_LOAD,
+    ) -> list[list[Any]]:
+        """Run statements. Add the rows of each to `rows`, and None after the commit."""
+        self.statement_index, self.phase = -1, "begin"
+        return self.connection.run(partial(self._write, program, [] if rows is None else rows, timeouts, adds))
+
+    def _write(
+        self,
+        program: list[list[Any]],
+        rows: list[Any],
+        timeouts: tuple[float, float] | None,
+        adds: Batch | Load,
+        db: sqlite3.Connection,
+    ) -> list[list[Any]]:
+        # This runs again if a signal handler forks.
+        rows.clear()
+        lock = self.connection.write_lock()
+        try:
+            for_turn, for_lock = timeouts or (self._busy_timeout, self._busy_timeout)
+            lock.acquire(for_turn)
+            must_measure = not self.reserve.is_trusted(adds.size)
+            is_tight = must_measure and self.reserve.is_tight(adds.size)
+            if not is_tight:
+                try:
+                    self.connection.begin(for_lock)
+                    self._execute(db, program, rows)
+                    _commit(db, rows)
+                except sqlite3.Error as error:
+                    is_tight = is_full(error) and self._is_file
+                    if not is_tight:
+                        raise
+                    empty_log(db)
+            if is_tight:
+                begin = partial(self.connection.begin, for_lock)
+                execute = partial(self._execute, db, self._leasing_at_once(program), rows)
+                self.reserve.write(db, _load(adds), Steps(begin, execute, partial(_commit, db, rows)))
+        except BaseException:
+            self.connection.roll_back()
+            raise
+        finally:
+            lock.release()
+        if must_measure and self._is_file:
+            self.reserve.note_event(adds.size // adds.rows)
+            self.shrinker.watch(db)
+        return rows[:-1]
+
+    def _leasing_at_once(self, program: list[list[Any]]) -> list[list[Any]]:
+        """Let claims lease all messages of their runs. A claim can take fewer if that does not fit, a nack cannot."""
+        leases = self._statements.queue["run_claim_leases"]
+        return [[*statement[:2], True] if statement[0] == leases else statement for statement in program]
+
+    def _execute(self, db: sqlite3.Connection, program: list[list[Any]], rows: list[Any]) -> None:
+        rows.clear()
+        for self.statement_index, statement in enumerate(program):
+            rows.append(list(map(list, db.execute(statement[0], statement[1:]))))
+        self.statement_index, self.phase = -1, "commit"
