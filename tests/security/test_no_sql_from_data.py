@@ -37,7 +37,8 @@ COMPOSED: dict[str, set[str]] = {
     "devserver/clock.py": {"name", "','.join('?' * len(given))"},  # one of its own functions
     "devserver/database.py": {"synchronous"},  # OFF or NORMAL
     # One of a fixed list, and integers.
-    "backends/sqlite/writer.py": {"synchronous", "INCREMENTAL", "MAX_LOG", "_checkpoint_pages(synchronous)"},
+    "backends/sqlite/writer.py": {"synchronous", "INCREMENTAL", "MAX_LOG", "checkpoint_pages"},
+    "backends/sqlite/wal.py": {"pages"},  # an integer
     "backends/sqlite/compact.py": {"INCREMENTAL"},
     "backends/sqlite/shrink.py": {"pages"},  # an integer
     "backends/sqlite/space.py": {"name", "value", "before"},  # constants of its callers, and an integer

@@ -22,8 +22,10 @@ def compact(url: Url = None, json: Json = False) -> None:
             "-auto-vacuum-int, for example -auto-vacuum-int 24h"
         )
     name, done = redact_url(where.url), compact_file(sqlite_path(where.url))
-    text = f"Compacted {name} from {done.before / 1e6:,.1f} MB to {done.after / 1e6:,.1f} MB."
+    text = f"Compacted {name} from {done.before / 1e6:,.1f} MB to {(done.after - done.pending) / 1e6:,.1f} MB."
+    if done.pending:
+        text += f" Another program is reading it, so it takes {done.after / 1e6:,.1f} MB until that read has ended."
     if not done.shrinks_by_itself:
         text += " It has tables of your own, so it does not shrink by itself."
-    values = {"database": name, "bytes_before": done.before, "bytes": done.after}
+    values = {"database": name, "bytes_before": done.before, "bytes": done.after, "bytes_pending": done.pending}
     print_result(json, values | {"shrinks_by_itself": done.shrinks_by_itself}, text)

@@ -15,22 +15,30 @@ from ...sql import Statements
 from ...sql.names import quote
 from .connection import Connection
 from .errors import check_writable, is_busy, is_full, translate_error
-from .reserve import FLOOR
-from .shrink import connect, has_only_queues, shrink
-from .space import INCREMENTAL, MB, empty_log, file_size, pragma, read_pages, read_volume, setting
+from .reserve import FLOOR, is_low, reserve_of, spare_room
+from .shrink import MIN_FREE, connect, free_bytes, has_only_queues, shrink
+from .space import INCREMENTAL, MB, file_size, pragma, read_pages, read_volume, setting
+from .wal import empty_log
 
 BUSY_TIMEOUT = 10.0
 # How long VACUUM may copy rows while other programs wait, in seconds. Writing them back takes about as long again,
 # and the default `busy_timeout` of those programs is 10 seconds.
 MAX_PAUSE = 3.0
+# How long it tries to empty the log before it leaves that to later checkpoints, in seconds.
+READER_SECONDS = 1.0
 
 
 class Compacted(NamedTuple):
-    """The bytes of a file and its log before and after, and whether it returns space by itself from now on."""
+    """The bytes of a file and its log before and after, and whether it returns space by itself from now on.
+
+    Attributes:
+        pending: the bytes of `after` that are returned only when another program's read has ended.
+    """
 
     before: int
     after: int
     shrinks_by_itself: bool
+    pending: int
 
 
 def compact_file(path: str) -> Compacted:
@@ -47,28 +55,36 @@ def compact_file(path: str) -> Compacted:
     before = file_size(real) + file_size(f"{real}-wal")
     try:
         with closing(connect(real, BUSY_TIMEOUT)) as connection:
-            mode = _compact(connection, real)
+            pending = _compact(connection, real)
+            mode = connection.run(partial(pragma, name="auto_vacuum"))
     except sqlite3.Error as error:
         if is_busy(error):
             raise Unavailable(f"{path}: locked by another program for {BUSY_TIMEOUT:g} s; try again") from error
         raise translate_error(error, path, "compact") from error
-    return Compacted(before, file_size(real) + file_size(f"{real}-wal"), mode != 0)
+    return Compacted(before, file_size(real) + file_size(f"{real}-wal"), mode != 0, pending)
 
 
 def _compact(connection: Connection, path: str) -> int:
-    """Shrink the file, and return its new `auto_vacuum`."""
+    """Shrink the file, and return how many bytes a reader still keeps in use."""
     statements = Statements(None)
     if not connection.run(lambda db: db.execute(statements.opening["registry_there"]).fetchall()[0][0]):
         raise SchemaError(f"{path} has no queue; check --url")
     if not connection.run(partial(pragma, name="auto_vacuum")):
         connection.run_in_turn(partial(_rewrite, path, statements))
-    give_up = time.monotonic() + BUSY_TIMEOUT
-    while not shrink(connection):
-        if time.monotonic() > give_up:
-            raise Unavailable(f"{path}: a long read or a full disk keeps the log in use; try again later")
-        # Each attempt makes the writers wait.
+    began = time.monotonic()
+    while not shrink(connection, path):
+        volume, pages, seconds = read_volume(path), connection.run(read_pages), time.monotonic() - began
+        has_steps_left = is_low(volume, pages) and connection.run(free_bytes) > MIN_FREE
+        if seconds > READER_SECONDS and not has_steps_left and spare_room(volume, pages) >= 0:
+            return max(0, volume.file + volume.log - pages.size)
+        if seconds > BUSY_TIMEOUT:
+            raise Unavailable(
+                f"{path}: the disk is nearly full, and the log cannot be emptied; stop the programs that keep a read "
+                "open, or free some disk space"
+            )
+        # On a nearly full volume, each attempt makes the writers wait.
         time.sleep(0.5)
-    return connection.run(partial(pragma, name="auto_vacuum"))
+    return 0
 
 
 def _rewrite(path: str, statements: Statements, db: sqlite3.Connection) -> None:
@@ -81,6 +97,13 @@ def _rewrite(path: str, statements: Statements, db: sqlite3.Connection) -> None:
         elif pages.free < MB:
             # That is not worth the pause.
             return
+        volume = read_volume(path)
+        # Next to a reader, the copy stays in the log. It must then leave the reserve to the workers.
+        if spare_room(volume, pages) < pages.used + reserve_of(volume) and not empty_log(db, wait=True):
+            raise Unavailable(
+                f"{path}: the disk is too full to compact while another program keeps a read open; nothing was "
+                "changed; stop that program, or free some disk space"
+            )
         if (free := read_volume(path).free) < pages.used + FLOOR:
             raise Unavailable(
                 f"{path}: compacting needs {math.ceil((pages.used + FLOOR) / MB)} MB of free disk space, got "
@@ -96,7 +119,7 @@ def _rewrite(path: str, statements: Statements, db: sqlite3.Connection) -> None:
             )
     finally:
         # Do this before other writers continue, because the log may have taken all free space.
-        empty_log(db)
+        empty_log(db, wait=is_low(read_volume(path), pages))
         for (index,) in db.execute(sql["pins"]).fetchall():
             db.execute(sql["unpin"] % quote(index))
 

@@ -4,7 +4,7 @@ Claims and acks write to the log too, so they fail on a full volume. Therefore n
 
 A commit adds its new pages only to the log, and a later checkpoint extends the file. If there is no room for that, the
 log can never be emptied. So on a tight volume, each commit leaves that room, and a checkpoint runs before any
-transaction that could take it.
+transaction that could take it. If a reader blocks that checkpoint, a temporary file occupies the room instead.
 """
 
 from __future__ import annotations
@@ -17,11 +17,13 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from functools import partial
 from typing import NamedTuple
 
 from ...sql import Statements
 from .errors import NoRoom, disk_full, is_full
-from .space import MB, Pages, Sql, Volume, empty_log, pragma, read_pages, read_volume, setting
+from .space import MB, Pages, Sql, Volume, pragma, read_pages, read_volume, setting
+from .wal import MAX_BACK_OFF, empty_log, next_attempt
 
 # The reserve of a large volume, in bytes. A claim of the largest event needs half of it.
 MAX_RESERVE = 64 * MB
@@ -40,6 +42,8 @@ MAX_SPEED = 4096 * MB
 MAX_TRUST = 0.25
 # A transaction with more bytes always measures.
 SMALL = 64 << 10
+# Occupies disk space without writing it. Windows and macOS lack it.
+_allocate: Callable[[int, int, int], None] | None = getattr(os, "posix_fallocate", None)
 
 
 class Load(NamedTuple):
@@ -83,9 +87,25 @@ def _growth(volume: Volume, pages: Pages) -> int:
     return max(0, pages.size - volume.file)
 
 
+def spare_room(volume: Volume, pages: Pages) -> int:
+    """Return the bytes by which the log may grow. If they are negative, no checkpoint can succeed."""
+    return volume.free - _growth(volume, pages)
+
+
+def is_low(volume: Volume, pages: Pages) -> bool:
+    """Return whether the files have reached the reserve, so that emptying the log is worth a wait for readers."""
+    return spare_room(volume, pages) < reserve_of(volume)
+
+
+def _could_fill(volume: Volume, pages: Pages, load: Load) -> bool:
+    """Return whether the log of a transaction could take the room that the next checkpoint needs."""
+    rewritten = 0 if load.only_publishes else min(pages.size, MAX_TRANSACTION) + reserve_of(volume) // 2
+    return _growth(volume, pages) > 0 and spare_room(volume, pages) < rewritten + EXPANSION * load.size + MAX_COMMIT
+
+
 def _room(volume: Volume, pages: Pages) -> int:
     """Return the bytes that are left for new pages."""
-    return volume.free - _growth(volume, pages) + pages.free
+    return spare_room(volume, pages) + pages.free
 
 
 class Reserve:
@@ -102,6 +122,8 @@ class Reserve:
         self._trusted_until = -math.inf if self._is_file else math.inf
         self._largest_event = 0
         self._has_dedup_index = False
+        # After a reader has blocked it: when to empty the log again, and when that may wait again.
+        self._empty_at = self._wait_at = -math.inf
 
     def is_trusted(self, size: int) -> bool:
         """Return whether the last measurement has room for a transaction with this many bytes of values."""
@@ -141,7 +163,7 @@ class Reserve:
                     if isinstance(error, NoRoom) or not is_full(error):
                         raise
                     # The log has taken all free space.
-                    empty_log(db)
+                    empty_log(db, wait=True)
                     if is_repeated or (is_short and not volume.log):
                         raise
 
@@ -159,12 +181,41 @@ class Reserve:
         pages, keep = read_pages(db), self._keep(db, volume, load)
         is_short = _room(volume, pages) < keep + EXPANSION * load.size
         must_grow = _growth(volume, pages) > 0 and (is_short or not load.only_publishes)
+        could_fill = _could_fill(volume, pages, load)
         if volume.log and (must_grow or (is_short and load.share)):
-            empty_log(db)
+            is_urgent = is_short or is_low(volume, pages) or (could_fill and _allocate is None)
+            if self._empty_log(db, is_urgent):
+                could_fill = False
         steps.begin()
-        pages = self._execute(db, keep, steps.execute)
+        work = partial(self._occupying, _growth(volume, pages), steps.execute) if could_fill else steps.execute
+        pages = self._execute(db, keep, work)
         with self._leaving_room(pages):
             steps.commit()
+
+    def _empty_log(self, db: sqlite3.Connection, is_urgent: bool) -> bool:
+        """Try to empty the log. Back off after a failure, because the read may never end."""
+        began = time.monotonic()
+        if not is_urgent and began < self._empty_at:
+            return False
+        wait = is_urgent and began >= self._wait_at
+        if empty_log(db, wait=wait):
+            self._empty_at = self._wait_at = -math.inf
+            return True
+        if wait:
+            self._wait_at = began + MAX_BACK_OFF
+        else:
+            self._empty_at = next_attempt(began)
+        return False
+
+    def _occupying(self, size: int, work: Callable[[], object]) -> None:
+        """Run `work` while `size` bytes are occupied. The log keeps what it has taken, even after a rollback."""
+        with ExitStack() as stack:
+            if _allocate is not None:
+                # If the room is gone already, the commit reports that.
+                with suppress(OSError):
+                    file = stack.enter_context(tempfile.TemporaryFile(buffering=0, dir=os.path.dirname(self._path)))
+                    _allocate(file.fileno(), 0, size)
+            work()
 
     def publish(self, db: Sql, size: int, work: Callable[[], object]) -> None:
         """Write one message in the user's open transaction. Raise NoRoom if the caller must roll that back."""

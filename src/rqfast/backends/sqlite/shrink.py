@@ -21,7 +21,9 @@ from ...sql import Statements
 from ...sql.names import harel_prefix, table_names
 from .connection import Connection
 from .errors import is_busy, is_full
-from .space import INCREMENTAL, MB, Pages, empty_log, file_size, pragma, read_pages, setting
+from .reserve import is_low, spare_room
+from .space import INCREMENTAL, MB, Pages, file_size, pragma, read_pages, read_volume, setting
+from .wal import empty_log, unused_bytes
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -35,6 +37,8 @@ IDLE_TICKS = 3
 BUSY_TICKS = 10
 # The pages in one transaction, how long a step holds the write lock, and how long other writers have after it.
 STEP_PAGES, STEP_SECONDS, PAUSE = 128, 0.02, 0.005
+# How often the log is tried after the last step. Short reads end in the pauses, while other writers continue.
+LOG_ATTEMPTS = 5
 # Copying this many bytes takes as long as a few steps.
 MAX_COPY = 8 * MB
 # How long closing a queue may shrink its file, and how long that waits for another writer, in seconds.
@@ -51,17 +55,34 @@ def connect(path: str, busy_timeout: float = LOCK_TIMEOUT) -> Connection:
     return Connection(path, busy_timeout, prepare)
 
 
-def shrink(connection: Connection, keep: int = 0, is_over: Callable[[], bool] = bool) -> bool:
+def shrink(connection: Connection, path: str, keep: int = 0, is_over: Callable[[], bool] = bool) -> bool:
     """Return all but `keep` free bytes in short steps, and empty the log. Return False if the log is still in use."""
     # A step must not take the room that a checkpoint needs.
     connection.run_in_turn(empty_log)
+    if not connection.run_in_turn(partial(_make_room, path)):
+        return False
     connection.run_in_turn(partial(_copy_if_few, keep))
-    left = connection.run(_free_bytes) - keep
+    left = connection.run(free_bytes) - keep
     # Pages that others free meanwhile are left alone, so that this ends.
     while left > 0 and not is_over() and (freed := connection.run_in_turn(partial(_step, left))):
         left -= freed
         time.sleep(PAUSE)
-    return connection.run_in_turn(empty_log)
+        if not connection.run_in_turn(partial(_make_room, path)):
+            return False
+    for _ in range(LOG_ATTEMPTS):
+        if connection.run_in_turn(empty_log):
+            return True
+        time.sleep(PAUSE)
+    return False
+
+
+def _make_room(path: str, db: sqlite3.Connection) -> bool:
+    """Empty the log if a step would extend it into the reserve. Return False if a reader prevents that."""
+    volume, pages = read_volume(path), read_pages(db)
+    if not is_low(volume, pages) or empty_log(db) or unused_bytes(db, volume.log) > MAX_COPY:
+        return True
+    # If the checkpoint does not fit, only steps can help.
+    return empty_log(db, wait=True) or spare_room(volume, pages) < 0
 
 
 def shrink_now(path: str, seconds: float = math.inf) -> None:
@@ -69,7 +90,7 @@ def shrink_now(path: str, seconds: float = math.inf) -> None:
     end = time.monotonic() + seconds
     try:
         with closing(connect(path)) as connection:
-            shrink(connection, is_over=lambda: time.monotonic() > end)
+            shrink(connection, os.path.realpath(path), is_over=lambda: time.monotonic() > end)
     except sqlite3.Error as error:
         log.debug("%s: its free space was not returned: %s", path, error)
 
@@ -85,17 +106,17 @@ def has_only_queues(db: sqlite3.Connection) -> bool:
 
 def _copy_if_few(keep: int, db: sqlite3.Connection) -> None:
     """Copy the few used pages of a large file. Steps would search the list of free pages once for each of them."""
-    if read_pages(db).used + keep < MAX_COPY < _free_bytes(db) // 2 and has_only_queues(db):
+    if read_pages(db).used + keep < MAX_COPY < free_bytes(db) // 2 and has_only_queues(db):
         try:
             with setting(db, "temp_store", "MEMORY"):
                 db.execute("VACUUM")
         except sqlite3.Error as error:
             if not is_full(error):
                 raise
-            empty_log(db)
+            empty_log(db, wait=True)
 
 
-def _free_bytes(db: sqlite3.Connection) -> int:
+def free_bytes(db: sqlite3.Connection) -> int:
     """Return how many bytes steps can return."""
     return read_pages(db).free if pragma(db, "auto_vacuum") == INCREMENTAL else 0
 
@@ -104,14 +125,14 @@ def _step(wanted: int, db: sqlite3.Connection) -> int:
     """Cut up to `wanted` bytes off the file's end, and return how many. Used pages there move to free ones."""
     end = time.monotonic() + STEP_SECONDS
     count, page_size, freed = STEP_PAGES, pragma(db, "page_size"), 0
-    while freed < wanted and (free := _free_bytes(db)) and (not freed or time.monotonic() < end):
+    while freed < wanted and (free := free_bytes(db)) and (not freed or time.monotonic() < end):
         pages = min(count, math.ceil(min(free, wanted - freed) / page_size))
         try:
             # `execute` would stop after the first page.
             db.executescript(f"PRAGMA incremental_vacuum({pages})")
             freed += pages * page_size
         except sqlite3.Error as error:
-            if not is_full(error) or not empty_log(db) or count == 1:
+            if not is_full(error) or not empty_log(db, wait=True) or count == 1:
                 raise
             count //= 2
     return freed
@@ -169,21 +190,29 @@ class Shrinker:
                 shrink_now(self._path, CLOSE_SECONDS)
 
     def _has_waste(self, db: sqlite3.Connection) -> bool:
-        return _free_bytes(db) > MIN_FREE or file_size(f"{self._path}-wal") > self._max_log
+        # Steps that ran next to a reader have not cut the file yet.
+        uncut = max(0, file_size(self._path) - read_pages(db).size)
+        return free_bytes(db) + uncut > MIN_FREE or file_size(f"{self._path}-wal") > self._max_log
 
     def _run(self, stop: SimpleQueue[None]) -> None:
         # The versions and pages of the last ticks.
         ticks: deque[tuple[int, Pages]] = deque(maxlen=BUSY_TICKS + 1)
+        log_sizes: deque[int] = deque(maxlen=BUSY_TICKS)
         with closing(connect(self._path)) as connection:
             while not _wait(stop):
                 try:
                     if not connection.run(self._is_large):
                         return
                     ticks.append(connection.run(lambda db: (pragma(db, "data_version"), read_pages(db))))
+                    log_sizes.append(file_size(f"{self._path}-wal"))
                     keep = _needed(list(ticks))
                     if keep is not None and connection.run(self._has_waste):
                         ticks.clear()
-                        shrink(connection, keep, lambda: not stop.empty())
+                        shrink(connection, self._path, keep, lambda: not stop.empty())
+                    elif log_sizes[-1] > self._max_log and log_sizes.count(log_sizes[-1]) == BUSY_TICKS:
+                        # It has stopped growing. A lower `journal_size_limit` would cut it at each checkpoint of an
+                        # import, and appending is slower than overwriting.
+                        connection.run_in_turn(empty_log)
                 except sqlite3.Error as error:
                     log.debug("%s: its free space was not returned: %s", self._path, error)
                     if not is_busy(error):

@@ -1,4 +1,4 @@
-"""Measures the disk space of a SQLite file, and empties its write-ahead log."""
+"""Measures the disk space of a SQLite file."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ from typing import NamedTuple, TypeAlias
 MB = 1 << 20
 # The value of `auto_vacuum` with which a file can shrink in small steps.
 INCREMENTAL = 2
-# How long emptying the log waits for readers, in milliseconds. All writers wait meanwhile.
-READER_TIMEOUT = 250
 
 Sql: TypeAlias = sqlite3.Connection | sqlite3.Cursor
 
@@ -79,14 +77,3 @@ def setting(db: sqlite3.Connection, name: str, value: int | str) -> Iterator[Non
         # An error here must not hide that the block has committed.
         with suppress(sqlite3.Error):
             db.execute(f"PRAGMA {name}={before}").fetchall()
-
-
-def empty_log(db: sqlite3.Connection) -> bool:
-    """Copy the log into the file, and cut both to size. Return False if a reader or the disk prevents that.
-
-    Hold the `WriteLock`. An open transaction is rolled back.
-    """
-    db.rollback()
-    with setting(db, "busy_timeout", READER_TIMEOUT), suppress(sqlite3.OperationalError):
-        return not pragma(db, "wal_checkpoint(TRUNCATE)")
-    return False

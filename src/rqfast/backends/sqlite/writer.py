@@ -14,19 +14,16 @@ from .connection import Connection
 from .errors import is_busy, is_full
 from .reserve import FOLLOW_UP, NEW, NO_LOAD, Load, Reserve, Steps
 from .shrink import Shrinker
-from .space import INCREMENTAL, MB, empty_log, pragma
+from .space import INCREMENTAL, MB, pragma
+from .wal import AutoCheckpoint, empty_log
 
 # SQLite cuts a larger write-ahead log to this size when it starts again at its beginning.
 MAX_LOG = 64 * MB
 
 
-def _checkpoint_pages(synchronous: str) -> int:
-    """Return after how many pages SQLite copies the write-ahead log into the file."""
-    # With NORMAL, it waits for the disk only then. Its default of 1,000 pages is reached after about 150 claims.
-    return 4000 if synchronous == "NORMAL" else 1000
-
-
-def _prepare(is_file: bool, synchronous: str, busy_timeout: float, db: sqlite3.Connection) -> None:
+def _prepare(
+    is_file: bool, synchronous: str, checkpoint_pages: int, busy_timeout: float, db: sqlite3.Connection
+) -> None:
     """Set up a connection for writes."""
     # Switching to WAL needs an exclusive lock, and SQLite does not wait for it.
     give_up = time.monotonic() + busy_timeout
@@ -42,7 +39,7 @@ def _prepare(is_file: bool, synchronous: str, busy_timeout: float, db: sqlite3.C
                 raise
             time.sleep(0.01)
     db.execute(f"PRAGMA synchronous={synchronous}")
-    db.execute(f"PRAGMA wal_autocheckpoint={_checkpoint_pages(synchronous)}").fetchall()
+    db.execute(f"PRAGMA wal_autocheckpoint={checkpoint_pages}").fetchall()
     db.execute(f"PRAGMA journal_size_limit={MAX_LOG}").fetchall()
     if pragma(db, "auto_vacuum") == INCREMENTAL and pragma(db, "secure_delete"):
         # Some builds of SQLite overwrite free pages. In such a file, that makes claims of large events a fifth slower.
@@ -76,11 +73,11 @@ class SqliteWriter:
         self._is_file = path != ":memory:"
         self._statements = statements
         self._busy_timeout = busy_timeout
-        prepare = partial(_prepare, self._is_file, synchronous, busy_timeout)
+        self._checkpoint = AutoCheckpoint(path, synchronous)
+        prepare = partial(_prepare, self._is_file, synchronous, self._checkpoint.pages, busy_timeout)
         self.connection: Connection = Connection(path, busy_timeout, prepare)
         self.reserve: Reserve = Reserve(path, statements)
-        # The log ends with a whole transaction, so it gets a little longer than SQLite's limit.
-        self.shrinker: Shrinker = Shrinker(path, _checkpoint_pages(synchronous) * 5000)
+        self.shrinker: Shrinker = Shrinker(path, self._checkpoint.usual_size)
         self.statement_index: int = -1
         self.phase: str = "begin"
 
@@ -114,6 +111,8 @@ class SqliteWriter:
             for_turn, for_lock = timeouts or (self._busy_timeout, self._busy_timeout)
             lock.acquire(for_turn)
             must_measure = not self.reserve.is_trusted(adds.size)
+            if must_measure:
+                self._checkpoint.adjust(db)
             is_tight = must_measure and self.reserve.is_tight(adds.size)
             if not is_tight:
                 try:
@@ -124,7 +123,7 @@ class SqliteWriter:
                     is_tight = is_full(error) and self._is_file
                     if not is_tight:
                         raise
-                    empty_log(db)
+                    empty_log(db, wait=True)
             if is_tight:
                 begin = partial(self.connection.begin, for_lock)
                 execute = partial(self._execute, db, self._leasing_at_once(program), rows)
