@@ -19,6 +19,7 @@ from rqfast.backends.hub.client import read_status
 from tests.cluster import Cluster
 from tests.contract.views import queue_name
 from tests.hub import HubInThread, HubProcess
+from tests.loops import LOOPS
 from tests.selection import size
 
 if sys.platform == "win32":
@@ -218,3 +219,16 @@ def test_without_a_hub_clients_use_the_database(tmp_path: Path, caplog: pytest.L
     ):
         assert [client.publish("g", n) for n in range(3)] == [1, 2, 3]
     assert ["cannot be reached" in record.getMessage() for record in caplog.records] == [True]
+
+
+def test_a_client_on_uvloop_uses_the_hub(tmp_path):
+    async def scenario():
+        async with rqfast.connect_async(path, hub=hub.address) as client, asyncio.timeout(60):
+            while not read_status(hub.path)["requests"]:
+                await client.publish("g", 1)
+            assert (await client.claim()).event == 1
+
+    path = str(tmp_path / "queue.db")
+    rqfast.connect(path).close()
+    with HubInThread(path) as hub, asyncio.Runner(loop_factory=LOOPS["uvloop"]) as runner:
+        runner.run(scenario())

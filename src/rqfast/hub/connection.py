@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import orjson
 
@@ -52,8 +52,8 @@ class ClientConnection(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Check the user of the other side."""
-        assert isinstance(transport, asyncio.Transport)
-        self._transport = transport
+        # The transports of uvloop are no subclasses of asyncio's.
+        self._transport = cast(asyncio.Transport, transport)
         self.user = peer_user(transport.get_extra_info("socket"))
         if not may_connect(self.user, self._hub.group):
             log.warning("the hub refused a process of user %d", self.user)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from typing import Any
+from typing import Any, cast
 
 import orjson
 
@@ -111,8 +111,8 @@ class HubConnection(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Introduce this client, unless another user could have put the hub there."""
-        assert isinstance(transport, asyncio.Transport)
-        self._transport = transport
+        # The transports of uvloop are no subclasses of asyncio's.
+        self._transport = cast(asyncio.Transport, transport)
         if is_trusted(transport.get_extra_info("socket"), self._path):
             self._write(self._hello)
         else:
