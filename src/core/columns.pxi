@@ -53,3 +53,32 @@ cdef JsonText _next_row(ColumnText* texts, Py_ssize_t width):
         out += text.end - text.start + 1
     out[0] = c'}'
     return row
+
+
+def min_json_size(list values not None):
+    """Return a lower bound for the JSON of these values. It stops counting soon after the size of a message."""
+    return _add_size(values, 0, 0) - 2
+
+
+cdef Py_ssize_t _add_size(object value, Py_ssize_t size, int depth) except -1:
+    # Each value has at least a digit and a comma.
+    size += 2
+    if isinstance(value, (str, bytes)):
+        return size + len(value)
+    if value is None or type(value) is int or type(value) is float or depth > 255:
+        return size
+    if isinstance(value, dict):
+        items = [*value, *value.values()]
+    elif isinstance(value, (list, tuple)):
+        items = value
+    elif type(value) is not bool and type(value).__name__ == "ndarray" and is_kind(type(value), "numpy", "ndarray"):
+        if value.dtype.kind not in "OUT":
+            return size + 2 * value.size
+        items = value.flat
+    else:
+        return size
+    for item in items:
+        size = _add_size(item, size, depth + 1)
+        if size > 2 * MAX_EVENT:
+            break
+    return size

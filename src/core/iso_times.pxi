@@ -14,6 +14,7 @@ cdef enum:
     # The days from 1970 to 0001-01-01 and to 9999-12-31.
     FIRST_DAY = -719162
     LAST_DAY = 2932896
+    JULIAN_DAY_OF_1970 = 2440588
     MAX_TIME_TEXT = 48
 
 
@@ -77,6 +78,44 @@ def iso_texts(list ticks not None, str unit not None, zone=None):
                 end = _write_offset(end, offset)
         texts[at] = PyUnicode_FromStringAndSize(text, end - text)
     return texts
+
+
+def int96_texts(list values not None, str unit not None):
+    """Return ISO text for each INT96 timestamp of Parquet, down to this unit. None stays None.
+
+    A value has eight bytes of nanoseconds, and four of its Julian day. Some writers make the nanoseconds negative.
+    """
+    cdef long long per_second = 1_000_000_000, per_tick = per_second // _TICKS_PER_SECOND[unit]
+    cdef char text[MAX_TIME_TEXT]
+    cdef char* end
+    cdef long long nanoseconds, seconds, days
+    cdef bytes value
+    cdef Py_ssize_t at
+    cdef list texts = [None] * len(values)
+    for at in range(len(texts)):
+        value = values[at]
+        if value is None:
+            continue
+        if len(value) != 12:
+            raise ValueError(f"an INT96 timestamp must have 12 bytes, got {len(value)}")
+        nanoseconds = <long long>_little_endian(value, 0, 8)
+        seconds = nanoseconds // per_second
+        days = <long long>_little_endian(value, 8, 12) - JULIAN_DAY_OF_1970 + seconds // SECONDS_PER_DAY
+        if not FIRST_DAY <= days <= LAST_DAY:
+            texts[at] = DateOutOfRange()
+            continue
+        end = _write_clock(_write_day(text, days), c'T', seconds % SECONDS_PER_DAY)
+        end = _write_fraction(end, nanoseconds % per_second // per_tick * per_tick)
+        texts[at] = PyUnicode_FromStringAndSize(text, end - text)
+    return texts
+
+
+cdef inline uint64_t _little_endian(const unsigned char* data, int start, int end) noexcept:
+    cdef uint64_t number = 0
+    cdef int at
+    for at in range(end - 1, start - 1, -1):
+        number = number << 8 | data[at]
+    return number
 
 
 cdef int _offset_at(object zone, int days, int seconds) except? -1:
