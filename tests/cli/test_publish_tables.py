@@ -153,3 +153,69 @@ def test_without_pyarrow_the_error_names_the_extra(name, text, monkeypatch):
     monkeypatch.setitem(sys.modules, "pyarrow", None)
     ran = publish()
     assert ran.status == 1 and text in ran.err and "rqfast[arrow]" in ran.err
+
+
+def test_an_older_pyarrow_is_refused(monkeypatch):
+    pq.write_table(TABLE, "input")
+    monkeypatch.setattr(pa, "__version__", "16.1.0")
+    assert "pyarrow must have version 17 or newer, got 16.1.0" in publish().err
+
+
+def test_the_timestamps_of_spark():
+    table = pa.table({"customer": [7], "to": [datetime(9999, 12, 31)]})
+    pq.write_table(table, "input", use_deprecated_int96_timestamps=True, store_schema=False)
+    assert publish().ok and stored() == [("7", '{"customer":7,"to":"9999-12-31T00:00:00"}')]
+
+
+# The type, and a function that puts bytes or their text into a value of it.
+BYTES = {
+    "plain": (pa.binary(), lambda one: one),
+    "large": (pa.large_binary(), lambda one: one),
+    "fixed": (pa.binary(2), lambda one: one),
+    "dictionary": (pa.dictionary(pa.int32(), pa.binary()), lambda one: one),
+    "nested": (pa.list_(pa.struct({"x": pa.binary()})), lambda one: [{"x": one}, None]),
+    "key": (pa.map_(pa.binary(), pa.int8()), lambda one: {one: 1}),
+}
+
+
+@pytest.mark.parametrize("name", ["parquet", "feather", "stream"])
+@pytest.mark.parametrize(("kind", "value"), BYTES.values(), ids=BYTES)
+def test_bytes(name, kind, value):
+    column = pa.array([None, value("é".encode()), value(b"\xff\xfe")], kind)
+    WRITERS[name](pa.table({"customer": [7] * 3, "v": column}), "input")
+    error = publish("--dry-run").err
+    assert "row 2: " in error and "field 'v" in error and "--bytes text or --bytes base64" in error
+    error = publish("--bytes", "text").err
+    assert "row 3: " in error and "field 'v" in error and "UTF-8" in error and "--bytes base64" in error
+    assert publish("--bytes", "base64").ok
+    assert [json.loads(raw)["v"] for _, raw in stored()] == [None, value("é"), None, value("w6k="), value("//4=")]
+
+
+@pytest.mark.parametrize("write", WRITERS.values(), ids=WRITERS)
+def test_bytes_as_ids(write):
+    write(pa.table({"customer": [b"7", b"7"], "id": [b"k", b"k"]}), "input")
+    assert "--bytes" in publish().err
+    for form, group, key in [("text", "7", "k"), ("base64", "Nw==", "aw==")]:
+        assert publish("--bytes", form, "--key-field", "id", "--dedup-field", "id").ok
+        with rqfast.connect("q.db") as queue:
+            assert [one.key for one in queue.peek(group)] == [key]
+
+
+@pytest.mark.parametrize("name", ["parquet", "feather of polars"])
+def test_a_row_over_the_size_limit_can_be_rejected(name):
+    WRITERS[name](pa.table({"customer": [7] * 3, "v": ["x", "y" * (17 << 20), "z"]}), "input")
+    assert publish("--resume", "state").err.startswith("rqfast: row 2: event must have at most")
+    assert publish("--resume", "state", "--reject", "bad").ok
+    assert [json.loads(raw)["v"] for _, raw in stored()] == ["x", "z"]
+    rejected = json.loads(Path("bad").read_text())
+    assert rejected["line"] == 2 and "in the field 'v'" in rejected["cause"]
+
+
+@pytest.mark.slow
+def test_damaged_details_of_a_column_do_not_abort_the_process():
+    pq.write_table(TABLE, "input", store_schema=False)
+    whole, optional, required = Path("input").read_bytes(), b"\x25\x02\x18\x04note", b"\x25\x00\x18\x04note"
+    assert whole.count(optional) == 1
+    Path("input").write_bytes(whole.replace(optional, required))
+    ran = subprocess.run([*COMMAND, *ARGUMENTS, "--file", "input"], capture_output=True, text=True)
+    assert ran.returncode == 1 and "is damaged, incomplete or not" in ran.stderr

@@ -1,8 +1,13 @@
 """Turns frames, cursors and records into messages, for `publish_many(group=)` and `rqfast publish`.
 
-rows.py        the message of each row
-ids.py         the values that can name a group, a key or a deduplication id
-sources.py     recognizes an input, and reads it piece by piece
-pieces.py      a piece of a table as columns of plain values, and their events
-*_columns.py   gets such columns from one library. It is imported when a table of that library arrives
+rows.py            the message of each row
+ids.py             the values that can name a group, a key or a deduplication id
+sources.py         recognizes an input, and reads it piece by piece
+versions.py        the oldest version of each library
+cutting.py         decides how many rows a piece has
+pieces.py          a piece of a table as columns of plain values, and their events
+*_columns.py       gets such columns from one library. It is imported when a table of that library arrives
+arrow_layout.py    the parts and the sizes of Arrow's arrays
+parquet_file.py    the batches of a Parquet file
+polars_queries.py  the result of a `LazyFrame`
 """

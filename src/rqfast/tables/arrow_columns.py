@@ -1,47 +1,30 @@
-"""Reads the tables, streams and Parquet files of pyarrow."""
+"""Reads the tables and streams of pyarrow."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from itertools import islice
+from collections.abc import Iterable
+from functools import partial
+from itertools import chain, repeat
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from . import pieces
-from .pieces import MAX_PLAIN_SCALE, PIECE_ROWS, Column, Piece
-
-# A piece of a Parquet file with large rows has about this many bytes.
-PIECE_BYTES = 4 << 20
-
-
-class Period:
-    """A period of pandas, which Arrow keeps as a bare number. It has no JSON form."""
+from .arrow_layout import BYTES, TEXTS, VIEWS, entries_of, members_of, runs_of, size_of
+from .cutting import PIECE_BYTES, Pieces, RawColumn, cut
+from .pieces import MAX_PLAIN_SCALE, BytesAs, Column
 
 
-def read_stream(table: Any) -> Iterator[Piece]:
+def read_stream(table: Any) -> Pieces:
     """Yield the pieces of an object with `__arrow_c_stream__`."""
     if isinstance(table, pa.RecordBatch | pa.Table):
         batches = table.to_batches() if isinstance(table, pa.Table) else [table]
-        return read_batches(batches, range_index(table.schema, table.num_rows))
-    return read_batches(table if isinstance(table, pa.RecordBatchReader) else pa.RecordBatchReader.from_stream(table))
+        return read_batches(batches, table.schema, range_index(table.schema, table.num_rows))
+    reader = table if isinstance(table, pa.RecordBatchReader) else pa.RecordBatchReader.from_stream(table)
+    return read_batches(reader, None, {})
 
 
-def read_parquet(file: Any) -> Iterator[Piece]:
-    """Yield the pieces of a `ParquetFile`."""
-    return read_batches(_parquet_batches(file), range_index(file.schema_arrow, file.metadata.num_rows))
-
-
-def _parquet_batches(file: Any) -> Iterator[Any]:
-    # In one call for all row groups, pyarrow would keep each of them in memory.
-    for number in range(file.num_row_groups):
-        group = file.metadata.row_group(number)
-        rows = max(1, min(PIECE_ROWS, PIECE_BYTES * group.num_rows // max(1, group.total_byte_size)))
-        yield from file.iter_batches(rows, [number], use_threads=False)
-
-
-def range_index(schema: Any, rows: int) -> dict[str, Iterator[int]]:
+def range_index(schema: Any, rows: int) -> dict[str, range]:
     """Return the named index of a frame whose ids are evenly spaced. pandas saves only its start and its end."""
     try:
         ranges = {
@@ -51,50 +34,95 @@ def range_index(schema: Any, rows: int) -> dict[str, Iterator[int]]:
         }
     except (ValueError, TypeError, KeyError):
         return {}
-    return {name: iter(ids) for name, ids in ranges.items() if len(ids) == rows}
+    return {name: ids for name, ids in ranges.items() if len(ids) == rows}
 
 
-def read_batches(batches: Iterable[Any], index: dict[str, Iterator[int]] | None = None) -> Iterator[Piece]:
-    """Yield the pieces of batches. `index` has more columns."""
-    index = index or {}
+def read_batches(
+    batches: Iterable[Any], schema: Any, index: dict[str, range], bytes_as: BytesAs | None = None
+) -> Pieces:
+    """Yield the pieces of batches. Without a schema, each has its own. `index` has more columns."""
+    done = 0
     for batch in batches:
-        for start in range(0, batch.num_rows, PIECE_ROWS):
-            part = batch.slice(start, PIECE_ROWS)
-            ids = [Column(list(islice(numbers, part.num_rows))) for numbers in index.values()]
-            columns = [*ids, *map(_field_column, part.schema, part.columns)]
-            yield Piece.of([*index, *part.schema.names], columns, part.num_rows)
+        columns = [RawColumn(name, ids[done:], len, lambda part: Column(list(part))) for name, ids in index.items()]
+        columns += [
+            RawColumn(field.name, array, size_of, partial(column_of, field=field, bytes_as=bytes_as))
+            for field, array in zip(schema or batch.schema, batch.columns, strict=True)
+        ]
+        yield from cut(columns, batch.num_rows)
+        done += batch.num_rows
+        del batch, columns  # A batch can be large, so free it before the next one is read.
 
 
-def _field_column(field: Any, array: Any) -> Column:
-    # pyarrow knows the type only if pandas was imported.
+def column_of(array: Any, field: Any = None, bytes_as: BytesAs | None = None) -> Column:
+    """Return the values of an `Array` or a `ChunkedArray`. `field` is its description in the table's schema."""
+    kind = array.type
+    field = pa.field("", kind) if field is None else field
+    if not len(array):
+        return Column([])
+    if isinstance(array, pa.ChunkedArray):
+        chunks = [column_of(chunk, field, bytes_as) for chunk in array.chunks if len(chunk)]
+        return chunks[0]._replace(values=[value for chunk in chunks for value in chunk.values])
+    if (column := _extension(array, field, bytes_as)) is not None:
+        return column
+    if pa.types.is_dictionary(kind):
+        return _from_dictionary(array, bytes_as)
+    if pa.types.is_run_end_encoded(kind):
+        values, repeats = runs_of(array)
+        column = column_of(values, None, bytes_as)
+        return column._replace(values=list(chain.from_iterable(map(repeat, column.values, repeats))))
+    declared = getattr(field.type, "storage_type", field.type)
+    if kind.num_fields:
+        return _nested(array, declared, bytes_as)
+    if kind.id not in BYTES:
+        return _text(array) or _number(array) or _temporal(array) or Column(array.to_pylist())
+    if pa.types.is_timestamp(declared):
+        return pieces.int96_timestamps(array.to_pylist(), declared.unit)
+    return pieces.binaries(array.to_pylist(), bytes_as)
+
+
+def _extension(array: Any, field: Any, bytes_as: BytesAs | None) -> Column | None:
+    # pyarrow knows the types of pandas only if pandas was imported.
     name = getattr(field.type, "extension_name", None) or (field.metadata or {}).get(b"ARROW:extension:name")
     if name in ("pandas.period", b"pandas.period"):
-        return Column([None if null else Period() for null in array.is_null().to_pylist()])
-    return column_of(array)
+        return pieces.periods(array.is_null().to_pylist())
+    if not isinstance(array, pa.ExtensionArray):
+        return None
+    if type(array[0]).as_py is pa.ExtensionScalar.as_py:
+        return column_of(array.storage, field, bytes_as)
+    return Column(array.to_pylist())  # The type has its own objects, such as UUIDs.
 
 
-def column_of(array: Any) -> Column:
-    """Return the values of an `Array` or a `ChunkedArray`."""
+def _from_dictionary(array: Any, bytes_as: BytesAs | None) -> Column:
+    entries = array.dictionary
+    if len(entries) <= len(array) and size_of(entries) <= PIECE_BYTES:
+        known = column_of(entries, None, bytes_as)
+        return known._replace(values=[None if at is None else known.values[at] for at in array.indices.to_pylist()])
+    if entries.type.id not in VIEWS:
+        return column_of(array.dictionary_decode(), None, bytes_as)
+    # pyarrow cannot decode a dictionary of views.
+    values = [None if at is None else entries[at].as_py() for at in array.indices.to_pylist()]
+    return pieces.binaries(values, bytes_as) if entries.type.id in BYTES else Column(values)
+
+
+def _text(array: Any) -> Column | None:
+    if array.type.id not in TEXTS:
+        return None
+    try:
+        return Column(array.to_pylist())
+    except UnicodeDecodeError:
+        return pieces.binaries([one.as_buffer().to_pybytes() if one.is_valid else None for one in array], "text")
+
+
+def _number(array: Any) -> Column | None:
     kind = array.type
-    if isinstance(array, pa.ChunkedArray):
-        return column_of(array.combine_chunks())
-    if pa.types.is_dictionary(kind):
-        return _from_dictionary(array)
-    if pa.types.is_run_end_encoded(kind):
-        return column_of(pc.run_end_decode(array))
     if pa.types.is_float32(kind):
         # As a float of Python, 0.1 would become 0.10000000149011612.
-        return Column(array.cast(pa.string()).cast(pa.float64()).to_pylist())
+        return pieces.short_floats(array.cast(pa.string()).cast(pa.float64()).to_pylist(), 32)
+    if pa.types.is_float16(kind):
+        return pieces.short_floats(array.cast(pa.float64()).to_pylist(), 16)
     if pa.types.is_decimal(kind) and 0 <= kind.scale <= MAX_PLAIN_SCALE:
         return pieces.decimals(array.cast(pa.string()).to_pylist())
-    return _temporal(array) or _nested(array) or Column(array.to_pylist())
-
-
-def _from_dictionary(array: Any) -> Column:
-    if len(array.dictionary) > len(array) and not pa.types.is_string_view(array.type.value_type):
-        return column_of(array.dictionary_decode())
-    known = column_of(array.dictionary)
-    return Column([None if at is None else known.values[at] for at in array.indices.to_pylist()], known.parse)
+    return None
 
 
 def _temporal(array: Any) -> Column | None:
@@ -102,10 +130,19 @@ def _temporal(array: Any) -> Column | None:
     if pa.types.is_timestamp(kind):
         return pieces.timestamps(_ticks(array), kind.unit, kind.tz)
     if pa.types.is_date(kind):
-        return pieces.dates(_ticks(array.cast(pa.date32(), safe=False)))
+        return pieces.dates(_ticks(array)) if pa.types.is_date32(kind) else pieces.dates64(_ticks(array))
     if pa.types.is_time(kind):
         return pieces.times_of_day(_ticks(array), kind.unit)
+    if pa.types.is_duration(kind):
+        return Column(list(map(_duration, array)))
     return None
+
+
+def _duration(scalar: Any) -> Any:
+    try:
+        return scalar.as_py()
+    except (OverflowError, ValueError):
+        return pieces.TimeOutOfRange()
 
 
 def _ticks(array: Any) -> list[int | None]:
@@ -113,13 +150,13 @@ def _ticks(array: Any) -> list[int | None]:
     return ticks
 
 
-def _nested(array: Any) -> Column | None:
+def _nested(array: Any, declared: Any, bytes_as: BytesAs | None) -> Column:
     kind = array.type
     if pa.types.is_struct(kind):
-        fields = [column_of(field) for field in array.flatten()]
+        fields = [column_of(child, field, bytes_as) for child, field in zip(array.flatten(), declared, strict=True)]
         return pieces.structs([field.name for field in kind], fields, array.is_null().to_pylist())
     if pa.types.is_map(kind):
-        return pieces.maps(column_of(array.cast(pa.list_(pa.struct([kind.key_field, kind.item_field])))))
-    if isinstance(array, pa.ExtensionArray) or not pa.types.is_nested(kind) or pa.types.is_union(kind):
-        return None
-    return pieces.lists(column_of(array.flatten()), array.value_lengths().to_pylist())
+        return pieces.maps(_nested(entries_of(array), declared, bytes_as))
+    if pa.types.is_union(kind):
+        return Column([column_of(member, None, bytes_as).values[0] for member in members_of(array)])
+    return pieces.lists(column_of(array.flatten(), declared.field(0), bytes_as), array.value_lengths().to_pylist())

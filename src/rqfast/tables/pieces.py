@@ -3,31 +3,74 @@
 from __future__ import annotations
 
 import re
+from base64 import b64encode
+from collections import UserList
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, tzinfo
 from decimal import Decimal
 from itertools import islice, repeat
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
+from uuid import UUID
 from zoneinfo import ZoneInfo
 
-from .._core import JsonText, dump_json, iso_texts, join_columns, row_json
+from .._core import JsonText, dump_json, int96_texts, iso_texts, join_columns, row_json
 from ..json_forms import is_nan, record
 from .ids import MAX_EXACT_FLOAT
 
-# With fewer rows, the calls into a library would cost more than its values.
-PIECE_ROWS = 2048
+BytesAs = Literal["text", "base64"]
+
+MILLISECONDS_PER_DAY = 86_400_000
 # Up to this scale, a library writes a decimal as Python does. Beyond it, Python writes some with an exponent.
 MAX_PLAIN_SCALE = 6
 # pandas saves an index without a name under such a name.
 _UNNAMED_INDEX = re.compile(r"__index_level_\d+__")
 
 
+# These classes replace values that have no JSON form. The error names the class, the row and the field.
+
+
+class Period:
+    """A period of pandas, which Arrow keeps as a bare number."""
+
+
+class TimeOutOfRange:
+    """A time of day before 00:00 or from 24:00 on, or a duration that Python cannot hold."""
+
+
+class DateWithTimeOfDay:
+    """A date64 of Arrow that is no whole day."""
+
+
+class MapWithRepeatedKey(UserList[Any]):
+    """The keys and values of a map in which one value would hide another."""
+
+
+class InvalidUtf8(bytes):
+    """Bytes that should have been text."""
+
+
+class FloatThatMayHaveLostDigits:
+    """An id in a float32 or a float16 that stands for several whole numbers."""
+
+
 class Column(NamedTuple):
-    """The values of a column. If they are the text of dates or decimals, `parse` makes such an object of one."""
+    """The values of a column.
+
+    Attributes:
+        parse: If the values are the text of dates or decimals, it makes such an object of one.
+        max_exact: If they were short floats, the number from which they have lost digits.
+    """
 
     values: list[Any]
     parse: Callable[[str], Any] | None = None
+    max_exact: int | None = None
+
+    def ids(self) -> list[Any]:
+        """Return the values for groups, keys or deduplication ids."""
+        if (limit := self.max_exact) is None:
+            return self.objects()
+        return [FloatThatMayHaveLostDigits() if one and abs(one) >= limit else one for one in self.objects()]
 
     def objects(self) -> list[Any]:
         """Return the values as a function of the row gets them. An id such as 7.0 is 7, so that it can go into text."""
@@ -48,13 +91,50 @@ def dates(days: list[int | None]) -> Column:
     return Column(iso_texts(days, "D"), date.fromisoformat)
 
 
+def dates64(milliseconds: list[int | None]) -> Column:
+    column = dates([None if tick is None else tick // MILLISECONDS_PER_DAY for tick in milliseconds])
+    for at, tick in enumerate(milliseconds):
+        if tick and tick % MILLISECONDS_PER_DAY:
+            column.values[at] = DateWithTimeOfDay()
+    return column
+
+
 def timestamps(ticks: list[int | None], unit: str, zone: tzinfo | str | None) -> Column:
     return Column(iso_texts(ticks, unit, _zone(zone) if isinstance(zone, str) else zone), datetime.fromisoformat)
 
 
+def int96_timestamps(values: list[bytes | None], unit: str) -> Column:
+    return Column(int96_texts(values, unit), datetime.fromisoformat)
+
+
 def times_of_day(ticks: list[int | None], unit: str) -> Column:
-    texts = iso_texts(ticks, unit)
-    return Column([text[len("1970-01-01T") :] if type(text) is str else text for text in texts], time.fromisoformat)
+    day = "1970-01-01T"
+    texts = [
+        text.removeprefix(day) if type(text) is str and text.startswith(day) else text and TimeOutOfRange()
+        for text in iso_texts(ticks, unit)
+    ]
+    return Column(texts, time.fromisoformat)
+
+
+def periods(is_null: list[bool]) -> Column:
+    return Column([None if null else Period() for null in is_null])
+
+
+def short_floats(values: list[float | None], bits: Literal[16, 32]) -> Column:
+    return Column(values, max_exact=2**11 if bits == 16 else 2**24)
+
+
+def binaries(values: list[bytes | None], bytes_as: BytesAs | None) -> Column:
+    if bytes_as == "base64":
+        return Column([None if value is None else b64encode(value).decode() for value in values])
+    return Column([None if value is None else _text(value) for value in values] if bytes_as else values)
+
+
+def _text(value: bytes) -> str | InvalidUtf8:
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        return InvalidUtf8(value)
 
 
 def decimals(texts: list[str | None]) -> Column:
@@ -81,9 +161,19 @@ def structs(names: Sequence[str], fields: Sequence[Column], is_null: list[bool])
 
 def maps(entries: Column) -> Column:
     """Return a column of dicts, given lists of structs with a key and a value. JSON has only keys of text."""
-    return Column(
-        [None if row is None else {str(key): value for key, value in map(dict.values, row)} for row in entries.values]
-    )
+    return Column([None if row is None else _map(row) for row in entries.values])
+
+
+def _map(entries: list[dict[str, Any]]) -> dict[Any, Any] | MapWithRepeatedKey:
+    found = {key if type(key) is str else _key(key): value for key, value in map(dict.values, entries)}
+    return found if len(found) == len(entries) else MapWithRepeatedKey([tuple(one.values()) for one in entries])
+
+
+def _key(key: Any) -> Any:
+    """Return the text of a map's key. A key without one is refused with its event."""
+    if isinstance(key, int | float | Decimal | UUID):
+        return str(key)
+    return object() if isinstance(key, list | dict | MapWithRepeatedKey) else key
 
 
 def _dicts(names: Sequence[str], columns: Sequence[list[Any]], size: int) -> Iterator[dict[str, Any]]:
@@ -117,6 +207,7 @@ class Piece:
         except (TypeError, ValueError):
             return None
 
-    def rows(self, names: Sequence[str]) -> Iterator[dict[str, Any]]:
-        """Return these fields of the rows as Python objects."""
-        return _dicts(names, [self.columns[name].objects() for name in names], self.size)
+    def rows(self, names: Sequence[str], ids: Sequence[str]) -> Iterator[dict[str, Any]]:
+        """Return these fields of the rows as Python objects. Some of them are used as `ids`."""
+        columns = [self.columns[name].ids() if name in ids else self.columns[name].objects() for name in names]
+        return _dicts(names, columns, self.size)

@@ -11,6 +11,7 @@ from ..errors import InvalidMessage
 from ..json_forms import fields_of, plain_row
 from ..messages import Message, PublishItem, RowField
 from ..text import listed
+from .cutting import LargeRow, cut_piece
 from .ids import id_text
 from .pieces import Piece
 from .sources import parts_of, table_reader
@@ -49,7 +50,7 @@ class RowMessages:
 
     def _part(self, part: Any) -> Iterable[PublishItem]:
         if type(part) is Piece:
-            return self._piece(part)
+            return chain.from_iterable(map(self._piece, cut_piece(part)))
         read = None if type(part) is dict else table_reader(type(part))  # type: ignore[arg-type]
         if read is not None:
             return chain.from_iterable(map(self._piece, read(part)))
@@ -57,14 +58,18 @@ class RowMessages:
             raise self._error("a Message has its own group; omit group=", "group")
         return (self._message(part, part, type(part) is bytes),)
 
-    def _piece(self, piece: Piece) -> Iterable[PublishItem]:
+    def _piece(self, piece: Piece | LargeRow) -> Iterable[PublishItem]:
+        if isinstance(piece, LargeRow):
+            if self._encodes:
+                raise self._error(piece.cause, "event")
+            piece = piece.convert()
         fields = [field for field in self._fields.values() if field is not None]
         names = [field for field in fields if isinstance(field, str) and field in piece.columns]
         events = piece.encoded_events() if self._encodes else None
         if events is not None and names == fields == [self._group] and (groups := _groups(piece, names[0])):
             self._position += piece.size
             return zip(groups, events, strict=True)
-        rows = piece.rows(list(dict.fromkeys(names) if names == fields else piece.columns))
+        rows = piece.rows(list(dict.fromkeys(names) if names == fields else piece.columns), names)
         return map(self._message, rows, events or piece.events(), repeat(events is not None))
 
     def _message(self, row: Any, event: Any, is_json: bool) -> PublishItem:
@@ -133,7 +138,7 @@ def _groups(piece: Piece, name: str) -> list[str] | None:
     groups = column.values
     try:
         if column.parse is not None or set(map(type, groups)) != {str}:
-            groups = list(map(id_text, column.objects()))
+            groups = list(map(id_text, column.ids()))
     except ValueError:
         return None
     return groups if all(groups) else None

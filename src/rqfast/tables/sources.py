@@ -12,38 +12,43 @@ from typing import Any
 from ..errors import ConfigError
 from ..extras import how_to_install
 from ..json_forms import fields_of, is_kind, record
+from .cutting import Pieces
 from .pieces import Column, Piece
+from .versions import check_version
 
 # How many rows one `fetchmany` gets.
 FETCH_ROWS = 1000
 
-TableReader = Callable[[Any], Iterator[Piece]]
+TableReader = Callable[[Any], Pieces]
 
 
 @lru_cache(maxsize=1024)
 def table_reader(kind: type) -> TableReader | None:
     """Return the function that reads this class of tables, or None if it is no table."""
     if is_kind(kind, "pandas", "DataFrame"):
-        return _reader("pandas", "read_frame")
+        return _reader("pandas", "pandas_columns", "read_frame")
     if is_kind(kind, "polars", "DataFrame") or is_kind(kind, "polars", "LazyFrame"):
-        return _reader("polars", "read_frame")
+        return _reader("polars", "polars_columns", "read_frame")
     if is_kind(kind, "pyarrow.parquet", "ParquetFile"):
-        return _reader("arrow", "read_parquet")
+        return _reader("pyarrow", "parquet_file", "read_parquet")
+    if is_kind(kind, "pyarrow", "Table") or is_kind(kind, "pyarrow", "RecordBatch"):
+        check_version("pyarrow")  # In old versions, they have no stream.
     if not hasattr(kind, "__arrow_c_stream__") or is_kind(kind, "pandas", "Series"):
         return None
     if is_kind(kind, "polars", "Series"):
-        return lambda series: _reader("polars", "read_frame")(series.struct.unnest())
+        return lambda series: _reader("polars", "polars_columns", "read_frame")(series.struct.unnest())
     if find_spec("pyarrow"):
-        return _reader("arrow", "read_stream")
+        return _reader("pyarrow", "arrow_columns", "read_stream")
     if hasattr(kind, "fetchmany"):
         return None
     if find_spec("polars"):
-        return _reader("polars", "read_frame")
+        return _reader("polars", "polars_columns", "read_frame")
     raise ConfigError(f"reading a {kind.__name__} needs pyarrow; {how_to_install('arrow')}")
 
 
-def _reader(library: str, name: str) -> TableReader:
-    read: TableReader = getattr(import_module(f"{__package__}.{library}_columns"), name)
+def _reader(library: str, module: str, name: str) -> TableReader:
+    check_version(library)
+    read: TableReader = getattr(import_module(f"{__package__}.{module}"), name)
     return read
 
 

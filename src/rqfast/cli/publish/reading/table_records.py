@@ -3,25 +3,26 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+import os
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from importlib.util import find_spec
 from itertools import count
-from typing import IO, Any, Literal
+from typing import IO, Any
 
 from ...._core import row_json
 from ....errors import ConfigError
 from ....extras import how_to_install
-from ....json_forms import plain_row
-from ....tables.pieces import Piece
+from ....json_forms import field_with, plain_row
+from ....tables.cutting import LargeRow, Pieces
+from ....tables.pieces import BytesAs as BytesAs
+from ....tables.pieces import InvalidUtf8, Piece
+from ....tables.versions import check_version
 from ....text import listed
 from .records import Chunk, Record, spellings
 from .source import CorruptInput, Source
 
-BytesAs = Literal["text", "base64"]
-
 NAMES = {"parquet": "a Parquet file", "feather": "an Arrow (Feather) file"}
-# Without a buffer, pyarrow reads a whole row group at once.
-BUFFER_SIZE = 1 << 16
 # A chunk ends after this many rows or bytes.
 CHUNK_ROWS = 16_384
 CHUNK_SIZE = 4 << 20
@@ -34,7 +35,9 @@ class TableFile:
         share: The part of the rows that was read, from 0 to 1.
     """
 
-    def __init__(self, source: Source, format_name: str, fields: Sequence[str], bytes_as: BytesAs | None) -> None:
+    def __init__(
+        self, source: Source, format_name: str, fields: Sequence[str], bytes_as: BytesAs | None = None
+    ) -> None:
         self._source, self._format, self._fields = source, format_name, fields
         self._bytes_as = bytes_as
         self._rows = 0
@@ -45,6 +48,9 @@ class TableFile:
         name = NAMES[self._format]
         if find_spec("pyarrow") is None:
             raise ConfigError(f"{self._source.label} is {name}, which needs pyarrow; {how_to_install('arrow')}")
+        # Arrow's own allocator reserves a gigabyte of addresses. Under `ulimit -v`, too few would remain.
+        os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")
+        check_version("pyarrow")
         import pyarrow as pa
 
         last, size, failure = 0, 0, None
@@ -52,13 +58,19 @@ class TableFile:
         with self._source.seekable() as file:
             try:
                 for piece in self._parquet(file) if self._format == "parquet" else self._feather(file):
-                    records += _records(piece, last + 1, self._fields)
-                    last += piece.size
-                    size += piece.size * len(records[-1][1])
+                    found = list(self._records(piece, last + 1))
+                    records += found
+                    last += len(found)
+                    size += sum([len(record[1]) for record in found])
                     self.share = last / self._rows if self._rows else 0.0
                     if len(records) >= CHUNK_ROWS or size >= CHUNK_SIZE:
                         yield last, records
                         records, size = [], 0
+            except MemoryError:
+                failure = CorruptInput(
+                    f"there is not enough memory to unpack {self._source.label} from row {last + 1} on; raise the "
+                    "limit of the process, or save the file again with smaller batches"
+                )
             except (pa.ArrowException, OSError, UnicodeDecodeError) as error:
                 failure = CorruptInput(f"{self._source.label} is damaged, incomplete or not {name}: {error}")
             except (TypeError, KeyError) as error:  # Such as two columns with one name, or an unknown time zone.
@@ -68,16 +80,40 @@ class TableFile:
         if failure:
             raise failure
 
-    def _parquet(self, file: IO[bytes]) -> Iterator[Piece]:
-        import pyarrow.parquet as pq
+    def _records(self, piece: Piece | LargeRow, first: int) -> Iterable[Record]:
+        if isinstance(piece, LargeRow):
+            return [(first, b"", first, piece.cause)]
+        ids = zip(*(piece.columns[_column(piece, field)].ids() for field in self._fields), strict=True)
+        events = piece.encoded_events()
+        if events is None:
+            return map(self._record, count(first), piece.events(), ids)
+        return zip(count(first), [event.data for event in events], count(first), ids, strict=False)
 
-        from ....tables.arrow_columns import read_parquet
+    def _record(self, number: int, event: dict[str, Any], ids: tuple[Any, ...]) -> Record:
+        try:
+            return number, row_json(event).data, number, ids
+        except TypeError as error:
+            # Only programs have the option encode=.
+            cause = self._about_bytes(event) or str(error).removesuffix(", or pass the option encode=")
+            text = json.dumps(_with_text_keys(plain_row(event)), default=_shown, ensure_ascii=False)
+            return number, text.encode(), number, cause
 
-        table = pq.ParquetFile(file, buffer_size=BUFFER_SIZE, pre_buffer=False, page_checksum_verification=True)
+    def _about_bytes(self, event: dict[str, Any]) -> str | None:
+        if field := field_with(event, partial(_contains, bytes)):
+            return f"JSON cannot hold the bytes in the field {field!r}; pass --bytes text or --bytes base64"
+        if field := field_with(event, partial(_contains, InvalidUtf8)):
+            advice = "; for columns of other bytes, pass --bytes base64" if self._bytes_as == "text" else ""
+            return f"the bytes in the field {field!r} must be UTF-8 text{advice}"
+        return None
+
+    def _parquet(self, file: IO[bytes]) -> Pieces:
+        from ....tables.parquet_file import open_parquet, read_parquet
+
+        table = open_parquet(file)
         self._rows = table.metadata.num_rows
-        return read_parquet(table)
+        return read_parquet(table, self._bytes_as)
 
-    def _feather(self, file: IO[bytes]) -> Iterator[Piece]:
+    def _feather(self, file: IO[bytes]) -> Pieces:
         import pyarrow as pa
 
         from ....tables.arrow_columns import range_index, read_batches
@@ -86,14 +122,17 @@ class TableFile:
         file.seek(0)
         if start.startswith(b"FEA1"):
             raise TypeError("it has the old version 1 of Feather; save it again")
+        # Under `ulimit -v`, pyarrow aborts if it cannot start a thread.
+        options = pa.ipc.IpcReadOptions(use_threads=False)
         if start != b"ARROW1":
-            return read_batches(map(_checked, pa.ipc.open_stream(file)))
-        reader = pa.ipc.open_file(file)
+            return read_batches(map(_checked, pa.ipc.open_stream(file, options=options)), None, {}, self._bytes_as)
+        reader = pa.ipc.open_file(file, options=options)
         numbers = range(reader.num_record_batches)
         # Older versions of pyarrow must read the batches to count their rows.
         has_count = hasattr(reader, "count_rows")
         self._rows = reader.count_rows() if has_count else sum(len(reader.get_batch(at)) for at in numbers)
-        return read_batches(map(_checked, map(reader.get_batch, numbers)), range_index(reader.schema, self._rows))
+        batches = map(_checked, map(reader.get_batch, numbers))
+        return read_batches(batches, None, range_index(reader.schema, self._rows), self._bytes_as)
 
 
 def _checked(batch: Any) -> Any:
@@ -102,25 +141,21 @@ def _checked(batch: Any) -> Any:
     return batch
 
 
-def _records(piece: Piece, first: int, fields: Sequence[str]) -> Iterator[Record]:
-    ids = zip(*(piece.columns[_column(piece, field)].objects() for field in fields), strict=True)
-    events = piece.encoded_events()
-    if events is None:
-        return map(_record, count(first), piece.events(), ids)
-    return zip(count(first), [event.data for event in events], count(first), ids, strict=False)
+def _contains(kind: type, value: Any) -> bool:
+    if isinstance(value, dict):
+        return _contains(kind, [*value, *value.values()])
+    return any(_contains(kind, item) for item in value) if isinstance(value, list) else type(value) is kind
 
 
-def _record(number: int, event: dict[str, Any], ids: tuple[Any, ...]) -> Record:
-    try:
-        return number, row_json(event).data, number, ids
-    except TypeError as error:
-        # Only programs have the option encode=.
-        cause = str(error).removesuffix(", or pass the option encode=")
-        return number, json.dumps(plain_row(event), default=_shown, ensure_ascii=False).encode(), number, cause
+def _with_text_keys(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {_shown(key): _with_text_keys(item) for key, item in value.items()}
+    return list(map(_with_text_keys, value)) if isinstance(value, list) else value
 
 
 def _shown(value: Any) -> str:
-    return value.hex() if isinstance(value, bytes) else str(value)
+    # The address of an object would differ when the import continues.
+    return value.hex() if isinstance(value, bytes) else str(value).replace(object.__repr__(value), type(value).__name__)
 
 
 def _column(piece: Piece, field: str) -> str:
