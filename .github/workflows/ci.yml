@@ -107,6 +107,9 @@ jobs:
       - run: uv pip install --resolution lowest-direct -r requirements.txt
       - run: uv pip install --no-deps dist/*.tar.gz
       - run: .venv/bin/python -m pytest
+        env:
+          # A test then fails if the resolver has chosen a newer pandas, polars or pyarrow.
+          RQFAST_OLDEST: "1"
 
   # Check the newest releases of all dependencies for known vulnerabilities. Skip one that does not affect rqfast with
   # --ignore-vuln, and say why.

@@ -40,16 +40,31 @@ def pandas_frame(table):
     return table.to_pandas(integer_object_nulls=True)
 
 
+def polars_frame(table):
+    try:
+        return pl.from_arrow(table)
+    except pl.exceptions.ComputeError:  # Older versions cannot import a slice of fixed-size lists.
+        return pl.from_arrow(table.take(list(range(len(table)))))
+
+
+def pandas_arrow_frame(table):
+    try:
+        return table.to_pandas(types_mapper=pd.ArrowDtype)
+    except NotImplementedError:
+        assert pd.__version__.startswith("2.0.")
+        pytest.skip("this version of pandas has no such column")
+
+
 FORMS = {
     "arrow": lambda table: table,
     "chunks": lambda table: pa.concat_tables([table.slice(0, 1), table.slice(1, 0), table.slice(1)]),
     "batches": lambda table: iter(table.to_batches(700)),
     "stream": Stream,
     "parquet": parquet,
-    "polars": pl.from_arrow,
-    "lazy": lambda table: pl.from_arrow(table).lazy(),
+    "polars": polars_frame,
+    "lazy": lambda table: polars_frame(table).lazy(),
     "pandas": pandas_frame,
-    "pandas-arrow": lambda table: table.to_pandas(types_mapper=pd.ArrowDtype),
+    "pandas-arrow": pandas_arrow_frame,
 }
 each_form = pytest.mark.parametrize("form", FORMS.values(), ids=FORMS)
 
@@ -97,6 +112,8 @@ def cells(source):
 @pytest.mark.parametrize("name", COLUMNS)
 def test_each_type_has_one_form(name, form):
     kind, values, expected = COLUMNS[name]
+    if name == "pair" and form is parquet and int(pa.__version__.split(".")[0]) < 27:
+        pytest.skip("older versions of pyarrow cannot read a missing fixed-size list from Parquet")
     # The slice starts in the middle of its buffers.
     table = pa.table({"g": ["a"] * (len(values) + 2), "v": pa.array([values[-1], None, *values], kind)}).slice(1)
     assert f"[{','.join(cells(form(table)))}]" == "[null," + expected[1:]

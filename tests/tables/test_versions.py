@@ -1,0 +1,50 @@
+"""The code, the extras and the docs name the same oldest version of each table library."""
+
+import os
+import re
+import subprocess
+import sys
+import tomllib
+from importlib.metadata import version
+from pathlib import Path
+
+import pytest
+
+from rqfast.tables.versions import OLDEST
+
+ROOT = Path(__file__).parents[2]
+
+
+@pytest.mark.parametrize(("library", "oldest"), OLDEST.items())
+def test_each_place_names_the_same_version(library, oldest):
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["optional-dependencies"]
+    assert f"{library}>={oldest}" in extras["test"]
+    assert {one for extra in extras.values() for one in extra if one.startswith(library)} == {f"{library}>={oldest}"}
+    assert f"| {library} | {oldest} |" in (ROOT / "docs" / "installing.md").read_text(encoding="utf-8")
+    if os.environ.get("RQFAST_OLDEST"):
+        assert re.fullmatch(rf"{re.escape(oldest)}(\.0)*", version(library))
+
+
+OLDER = """
+import pandas, polars, pyarrow, rqfast
+for library, version, table in [
+    (pandas, "1.5.3", pandas.DataFrame({"g": [1]})),
+    (polars, "1.9.0", polars.LazyFrame({"g": [1]})),
+    (pyarrow, "9.0.0", pyarrow.table({"g": [1]})),
+]:
+    library.__version__ = version
+    with rqfast.connect(":memory:") as queue:
+        try:
+            queue.publish_many(table, group="g")
+        except rqfast.ConfigError as error:
+            print(error)
+"""
+
+
+@pytest.mark.slow
+def test_an_older_version_is_refused():
+    ran = subprocess.run([sys.executable, "-c", OLDER], capture_output=True, text=True)
+    assert ran.stdout.splitlines() == [
+        f'{library} must have version {oldest} or newer, got {found}; run: pip install "{library}>={oldest}"'
+        for (library, oldest), found in zip(OLDEST.items(), ["1.5.3", "1.9.0", "9.0.0"], strict=True)
+    ], ran.stderr
