@@ -8,6 +8,7 @@ import sys
 from functools import partial
 from pathlib import Path
 
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
@@ -29,6 +30,7 @@ ON_FILES_TOO = True
 
 ROWS, GROUPS = 1_000_000, 1000
 MAX_GROWTH = 1.3
+MAILS, MAX_REPEATED = 2000, 1.5
 FORMS = {
     "polars": ("a polars frame", 0.9),
     "arrow": ("an Arrow table", 0.9),
@@ -81,3 +83,21 @@ def test_memory(server: Server, report: Report, sizes: Sizes, form: str, tmp_pat
     what = f"extra memory for {many:,} rows from a {'Parquet file' if form == 'parquet' else 'cursor'}, without the ids"
     against = f"{many // 10:,} rows"
     report.add(Row("tables", server.name, what, against, "MiB", [large], [small], MAX_GROWTH, at_most=True))
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_memory_of_repeated_text(server: Server, report: Report, sizes: Sizes, tmp_path: Path) -> None:
+    rows = sizes.scaled(MAILS)
+    mails = tables.orders(rows, GROUPS).append_column("body", pa.repeat("some text " * 6000, rows))
+
+    def extra(use_dictionary: bool) -> float:
+        path = str(tmp_path / "mails.parquet")
+        pq.write_table(mails, path, use_dictionary=use_dictionary, write_batch_size=16)
+        with queue_on(server) as queue:
+            output = subprocess.check_output([sys.executable, "-m", tables.__name__, server.url, queue, path], cwd=ROOT)
+            check_published(server, queue, Work(rows, GROUPS))
+        return int(output) / (1 << 20)
+
+    what = f"extra memory for {rows:,} rows from a Parquet file that stores their text of 60 kB once"
+    once, each = [extra(True)], [extra(False)]
+    report.add(Row("tables", server.name, what, "the text in each row", "MiB", once, each, MAX_REPEATED, at_most=True))
