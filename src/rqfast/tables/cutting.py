@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from mmap import mmap
 from typing import Any, NamedTuple
 
@@ -17,6 +18,8 @@ from .pieces import Column, Piece
 # With fewer rows, the calls into a library would cost more than its values.
 PIECE_ROWS = 2048
 PIECE_BYTES = 2 << 20
+# Most rows are small, so several pieces are measured at once.
+MEASURED_ROWS = 8 * PIECE_ROWS
 # A digit and a comma.
 VALUE_BYTES = 2
 # orjson reserves up to 16 bytes for each byte of a text, and its result is copied.
@@ -45,8 +48,8 @@ Pieces = Iterator[Piece | LargeRow]
 
 def cut(columns: Sequence[RawColumn], rows: int) -> Pieces:
     """Yield all rows of a table."""
-    for start in range(0, rows, PIECE_ROWS):
-        yield from _cut(columns, start, min(start + PIECE_ROWS, rows))
+    for start in range(0, rows, MEASURED_ROWS):
+        yield from _cut(columns, start, min(start + MEASURED_ROWS, rows))
 
 
 def cut_piece(piece: Piece) -> Pieces:
@@ -56,28 +59,30 @@ def cut_piece(piece: Piece) -> Pieces:
 
 def _cut(columns: Sequence[RawColumn], start: int, end: int) -> Pieces:
     rows = end - start
-    names = [str(column.name) for column in columns]
-    parts = [(column, column.array[start:end]) for column in columns]
-    sizes = [column.measure(part) for column, part in parts]
+    sizes = [column.measure(column.array[start:end]) for column in columns]
     size = sum(sizes)
-
-    def convert() -> Piece:
-        return Piece.of(names, [column.convert(part) for column, part in parts], rows)
-
     if rows > 1 and size > PIECE_BYTES:
         step = -(-rows // (size // PIECE_BYTES + 1))
         for at in range(start, end, step):
             yield from _cut(columns, at, min(at + step, end))
     elif size > MAX_EVENT_SIZE:
+        largest = columns[sizes.index(max(sizes))]
         yield LargeRow(
             f"event must have at most {MAX_EVENT_SIZE:,} bytes as JSON, got {size:,} or more, most of them in the "
-            f"field {names[sizes.index(max(sizes))]!r}; store large data elsewhere and publish its address",
-            convert,
+            f"field {str(largest.name)!r}; store large data elsewhere and publish its address",
+            partial(_convert, columns, start, end),
         )
     else:
-        piece = convert()
-        _check_memory(RESERVED_PER_BYTE * size)
-        yield piece
+        for at in range(start, end, PIECE_ROWS):
+            piece = _convert(columns, at, min(at + PIECE_ROWS, end))
+            if at == start:
+                _check_memory(RESERVED_PER_BYTE * size)
+            yield piece
+
+
+def _convert(columns: Sequence[RawColumn], start: int, end: int) -> Piece:
+    values = [column.convert(column.array[start:end]) for column in columns]
+    return Piece.of([column.name for column in columns], values, end - start)
 
 
 def _check_memory(size: int) -> None:
