@@ -3,6 +3,7 @@
 rows.py            the message of each row
 ids.py             the values that can name a group, a key or a deduplication id
 sources.py         recognizes an input, and reads it piece by piece
+query_results.py   the records in the results of SQLAlchemy and Django
 versions.py        the oldest version of each library
 cutting.py         decides how many rows a piece has
 pieces.py          a piece of a table as columns of plain values, and their events
