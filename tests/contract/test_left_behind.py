@@ -144,6 +144,8 @@ def test_sixty_four_threads_on_one_transport(q: Queue) -> None:
 
 @on_two
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+# If this warning of uvloop raises, its loop never finishes closing.
+@pytest.mark.filterwarnings("ignore:unclosed resource:ResourceWarning")
 def test_a_second_loop(q: Queue) -> None:
     """If a transport's loop has ended, calls on another loop say so, and it can be closed there.
 
