@@ -205,3 +205,10 @@ def test_csv_continues_after_a_cut_at_any_place(place, options):
             assert "no line end" in first.err and call("delete", advice[1], *place.options).ok
             second = publish(place, whole, *options, "--skip", advice[2])
         assert second.ok and handle(place) == ["125", '1"\r\n2', ""], whole[:size]
+
+
+def test_a_cut_row_that_was_a_duplicate_names_no_other_message(place):
+    options = ("--key-field", "id", "--if-waiting", "skip")
+    first, second = (publish(place, f"g,id,n\na,x,1\na,x,{end}", *options) for end in ("12", "125\n"))
+    assert "unless it is a duplicate" in first.err and "If a message has that payload" in second.err
+    assert "message 1" not in first.err + second.err

@@ -219,3 +219,12 @@ def test_damaged_details_of_a_column_do_not_abort_the_process():
     Path("input").write_bytes(whole.replace(optional, required))
     ran = subprocess.run([*COMMAND, *ARGUMENTS, "--file", "input"], capture_output=True, text=True)
     assert ran.returncode == 1 and "is damaged, incomplete or not" in ran.stderr
+
+
+def test_the_advice_for_bytes_continues_an_import():
+    pq.write_table(pa.table({"customer": [7] * 4, "photo": [None, b"a", b"\xff", b"b"]}), "input")
+    resume = ("--resume", "state")
+    assert publish(*resume).err.endswith("1 message was published; then run the same command again to continue\n")
+    assert "--reject FILE" in publish(*resume, "--bytes", "text").err
+    [result] = publish(*resume, "--bytes", "text", "--reject", "bad", "--json").ok.json
+    assert (result["published"], result["rejected"]) == (1, 1)

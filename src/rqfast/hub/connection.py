@@ -57,7 +57,7 @@ class ClientConnection(asyncio.BufferedProtocol):
         self.user = peer_user(transport.get_extra_info("socket"))
         if not may_connect(self.user, self._hub.group):
             log.warning("the hub refused a process of user %d", self.user)
-            transport.abort()
+            self._transport.abort()
         elif not self._hub.add(self):
             self.refuse("it has too many clients")
         else:

@@ -49,8 +49,9 @@ class GrownRow(ConfigError):
         shown = text if len(text) <= 300 else f"{text[:150]}..{text[-150:]}"
         super().__init__(
             f"line {number} was half written when it was published, so {message} has the cut payload {shown}. Nothing "
-            f"was published now. Delete that message, or undo its work. Then add --skip {number - 1} to the same "
-            f"command to publish the whole row and continue, or --skip {number} to continue without it"
+            f"was published now. If a message has that payload, delete it or undo its work. Then add "
+            f"--skip {number - 1} to the same command to publish the whole row and continue, or --skip {number} to "
+            "continue without it"
         )
         self.cut = cut
 

@@ -25,6 +25,7 @@ from .reading.messages import MessageFormat
 from .reading.reader import Reader
 from .reading.records import Chunk, InvalidRecord, Record
 from .reading.source import CorruptInput
+from .reading.table_records import CHOOSE_BYTES
 from .rejects import Rejects
 
 MAX_CHUNK = 20_000
@@ -106,8 +107,8 @@ class RecordPublisher:
         self._rejects = rejects
         # The last record, if it was rejected. The progress does not pass it yet.
         self._held: list[Record] = []
-        # The last record that was stored, with the id of its message.
-        self._newest: tuple[Record, int] | None = None
+        # The last record that was stored, with the id of its message. A duplicate would have the id of another one.
+        self._newest: tuple[Record, int | None] | None = None
         self._has_signal = False
         self._stream: RowStream | None = None
         self._published = self._duplicates = 0
@@ -161,7 +162,7 @@ class RecordPublisher:
                     self._publish(chain([(last, records)], islice(chunks, more)))
                 bar.show(self._published, self._reader.position)
         except CorruptInput as error:
-            raise CommandError(self._with_status(str(error), advice="get the complete file and ")) from error
+            raise CommandError(self._with_status(str(error), advice=error.advice)) from error
         except InvalidRecord as error:
             raise CommandError(self._with_status(str(error), advice="fix that and ")) from error
         except GrownRow as error:
@@ -184,8 +185,9 @@ class RecordPublisher:
         if self._newest is not None and self._reader.is_csv and self._reader.source.is_cut and not self._held:
             (number, text, _, _), seq = self._newest
             if number + text.count(b"\\n") >= self._checkpoint.lines:
+                how = "unless it is a duplicate" if seq is None else f"as message {seq}"
                 print_error(
-                    f"line {number} has no line end, and was published as message {seq}; if a program is still writing "
+                    f"line {number} has no line end, and was published {how}; if a program is still writing "
                     "that row, the message is cut, and the next run says how to continue"
                 )
 
@@ -233,7 +235,7 @@ class RecordPublisher:
             self._held = [records.pop()]
             last = self._held[0][0] - 1
         if sent:
-            self._newest = sent[-1], stream.seqs[-1]
+            self._newest = sent[-1], None if stream.duplicates else stream.seqs[-1]
         self._save(stream, last, records)
 
     def _may_grow(self, records: Sequence[Record]) -> bool:
@@ -289,7 +291,7 @@ class RecordPublisher:
             text = _with_place(cause, records[cause.item], self._reader)
             if cause.item == error.index:
                 self._checkpoint.on_line_fixed()
-                if "--bytes" in text:
+                if text.endswith(CHOOSE_BYTES):
                     return CommandError(self._with_status(text, advice="then "))
                 # If the very first record is bad, an option is more likely to be wrong.
                 hint = " (--reject FILE sets bad records aside)" if self._checkpoint.lines and not self._rejects else ""

@@ -51,7 +51,11 @@ codecs.register_error("rqfast.mark", lambda error: ("\udcff", getattr(error, "en
 
 
 class CorruptInput(RqfastError):
-    """A compressed file is damaged or incomplete."""
+    """A file cannot be unpacked, usually because it is damaged or incomplete. `advice` goes before how to continue."""
+
+    def __init__(self, message: str, advice: str = "get the complete file and ") -> None:
+        super().__init__(message)
+        self.advice = advice
 
 
 class Source:

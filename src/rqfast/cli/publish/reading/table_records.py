@@ -23,6 +23,7 @@ from .records import Chunk, Record, spellings
 from .source import CorruptInput, Source
 
 NAMES = {"parquet": "a Parquet file", "feather": "an Arrow (Feather) file"}
+CHOOSE_BYTES = "pass --bytes text or --bytes base64"
 # A chunk ends after this many rows or bytes.
 CHUNK_ROWS = 16_384
 CHUNK_SIZE = 4 << 20
@@ -68,8 +69,8 @@ class TableFile:
                         records, size = [], 0
             except MemoryError:
                 failure = CorruptInput(
-                    f"there is not enough memory to unpack {self._source.label} from row {last + 1} on; raise the "
-                    "limit of the process, or save the file again with smaller batches"
+                    f"there is not enough memory to unpack {self._source.label} from row {last + 1} on",
+                    "raise the limit of the process or save the file with smaller batches, and ",
                 )
             except (pa.ArrowException, OSError, UnicodeDecodeError) as error:
                 failure = CorruptInput(f"{self._source.label} is damaged, incomplete or not {name}: {error}")
@@ -100,9 +101,9 @@ class TableFile:
 
     def _about_bytes(self, event: dict[str, Any]) -> str | None:
         if field := field_with(event, partial(_contains, bytes)):
-            return f"JSON cannot hold the bytes in the field {field!r}; pass --bytes text or --bytes base64"
+            return f"JSON cannot hold the bytes in the field {field!r}; {CHOOSE_BYTES}"
         if field := field_with(event, partial(_contains, InvalidUtf8)):
-            advice = "; for columns of other bytes, pass --bytes base64" if self._bytes_as == "text" else ""
+            advice = "; to import all rows in another form, pass --bytes base64" if self._bytes_as == "text" else ""
             return f"the bytes in the field {field!r} must be UTF-8 text{advice}"
         return None
 
