@@ -5,7 +5,7 @@ The advice names the packages themselves. That works whether rqfast came from a 
 
 from __future__ import annotations
 
-_CLI = ("rich>=13.8,<16", "typer>=0.26,<1")
+_CLI = ("rich>=13.8,<16", "typer>=0.26.1,<1")
 # A test compares these with pyproject.toml.
 PACKAGES: dict[str, tuple[str, ...]] = {
     "arrow": ("pyarrow>=17",),

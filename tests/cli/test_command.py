@@ -132,7 +132,7 @@ for missing in ("rich", "typer"):
         [sys.executable, "-c", code], env=environment(tmp_path), capture_output=True, text=True, timeout=SECONDS
     )
     assert (done.returncode, done.stdout) == (0, "2\n2\n")
-    advice = 'add the extra rqfast[cli] with: pip install "rich>=13.8,<16" "typer>=0.26,<1"'
+    advice = 'add the extra rqfast[cli] with: pip install "rich>=13.8,<16" "typer>=0.26.1,<1"'
     assert done.stderr == f"rqfast: the command line needs typer and rich; {advice}\n" * 2
 
 

@@ -87,7 +87,21 @@ def _decimal(value: Any) -> Decimal:
 def _library_decoder(type_: Any) -> Decoder | None:
     if is_pydantic(type_):
         return pydantic_decoder(type_)
-    return typing.cast(Decoder, sys.modules["msgspec"].json.Decoder(type_).decode) if is_struct(type_) else None
+    return _struct_decoder(type_) if is_struct(type_) else None
+
+
+def _struct_decoder(type_: Any) -> Decoder:
+    msgspec = sys.modules["msgspec"]
+    decode: Decoder = msgspec.json.Decoder(type_).decode
+
+    def with_value_errors(text: Any) -> Any:
+        try:
+            return decode(text)
+        except msgspec.DecodeError as error:
+            raise ValueError(str(error)) from error
+
+    # In older versions, its errors are no ValueError.
+    return decode if issubclass(msgspec.DecodeError, ValueError) else with_value_errors
 
 
 def _value_converter(type_: Any, name: str, seen: Seen) -> Converter | None:
