@@ -25,10 +25,14 @@ UsageError: type[Any] = typer.BadParameter.__mro__[1]
 
 # Replaces the error texts of click and pydantic with plain ones.
 PLAIN_TEXTS = (
-    (re.compile(r"Input should be a valid integer.*|'.*' is not a valid (integer|int)"), "must be a whole number"),
-    (re.compile(r"Input should be a valid number.*|'.*' is not a valid float"), "must be a number"),
+    (
+        re.compile(r"Input should be a valid integer.*|(?<=: )'.*' is not a valid int(eger)?( range)?"),
+        "must be a whole number",
+    ),
+    (re.compile(r"Input should be a valid number.*|(?<=: )'.*' is not a valid float( range)?"), "must be a number"),
     (re.compile(r"Input should be greater than or equal to (\S+)"), r"must be at least \1"),
     (re.compile(r"Input should be less than or equal to (\S+)"), r"must be at most \1"),
+    (re.compile(r"\S+ is not in the range x>=(\S+)"), r"must be at least \1"),
     (re.compile(r"Value error, "), ""),
 )
 
