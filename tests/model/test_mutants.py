@@ -635,7 +635,7 @@ FOLLOWERS: dict[str, list[Edit]] = {
     "followers with a key get no lease": [Edit("run_claim_leases", "needs_leases OR ", "")],
     "an operation on a group misses its followers": [Edit("operate_followers", "SELECT value", "SELECT value||'.'")],
     "an operation on a message misses the followers": [Edit("operate_followers", "seq=?3", "seq=-?3")],
-    "each run of a worker gets the whole limit": [Edit("run_pick", "?4/count(*)", "?4+0*count(*)")],
+    "each run of a worker gets the whole limit": [Edit("run_pick", "?4/n", "?4+0*n")],
     "the runs of a worker ignore the depth": [Edit("run_pick", "min(?2,", "min(?2+99,")],
     "the run of a worker ends at each message that was claimed before": [Edit("run_pick", "?3*(", "?3*(1 OR ")],
     "the runs of a worker have other tokens": [Edit("run_start", "h||'+'", "h||'0+'")],
