@@ -147,6 +147,8 @@ class Checkpoint:
             self.lines = self.skip
             yield from reader.chunks(self.lines, most)
             return
+        # Do this first, because the first line of a pipe may arrive during an outage.
+        stored = self.published if self.position is None or self._is_new else self.position.take_over(self._stored)
         chunks = reader.chunks(0, most)
         start = list(islice(chunks, 1))
         self._unit = reader.unit
@@ -157,7 +159,7 @@ class Checkpoint:
         self.first = digest if first else ""  # An empty file can still grow.
         chunks = chain(start, chunks)
         with SpooledTemporaryFile(MAX_SPOOLED) as spool:
-            missing = () if self._is_new else self._continue(chunks, reader.is_csv, spool)
+            missing = () if self._is_new else self._continue(chunks, stored, reader.is_csv, spool)
             self._read_hash, self._read_to = self._hash.copy(), self.lines
             self._write()
             yield from missing
@@ -169,9 +171,8 @@ class Checkpoint:
             return max(in_queue or 0, self.published)
         return in_queue
 
-    def _continue(self, chunks: Iterator[Chunk], is_csv: bool, spool: IO[bytes]) -> Iterator[Chunk]:
+    def _continue(self, chunks: Iterator[Chunk], stored: int, is_csv: bool, spool: IO[bytes]) -> Iterator[Chunk]:
         """Read and compare the lines of earlier runs. Return those that were read, but are not stored."""
-        stored = self.published if self.position is None else self.position.take_over(self._stored)
         end = max(self.sent, self.lines)
         earlier = EarlierLines(end, stored, spool)
         if (end or stored) and not earlier.read(chunks):

@@ -29,7 +29,7 @@ class Position:
         self.bookmark: Bookmark = transport._operations.bookmark(name)
 
     def take_over(self, choose: Callable[[int | None], int]) -> int:
-        """Continue an import, and return its position. `choose` makes that of the stored one, which may be missing."""
+        """Continue an import at the position that `choose` returns. It gets the stored position, or None."""
         for _ in range(MAX_TRIES):
             self.bookmark = self._transport._read(self._read)
             position = choose(self.bookmark.skipped if self.bookmark.exists else None)

@@ -244,7 +244,7 @@ class RecordPublisher:
         return bool(records) and reader.may_be_cut(records[-1]) and not (reader.is_csv and records[-1][3] is None)
 
     def _messages(self, parts: Iterable[list[Record]], sent: list[Record]) -> Iterator[PublishItem]:
-        """Return the messages of records. `sent` has the record of each by the time that it comes."""
+        """Return the messages of records. Each record is in `sent` before its message is read."""
         if self._rejects is None:
             messages = self._format.messages(chain.from_iterable(parts))
         else:
