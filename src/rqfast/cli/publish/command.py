@@ -19,6 +19,7 @@ from ..common.console import print_result
 from ..common.database import IN_MEMORY, describe_target, open_queue
 from ..common.exit_codes import CommandError, InvalidUsage
 from ..common.options import Create, Json, Queue, Url, duration_option
+from .checking import check_records, print_checked
 from .checkpoint import Checkpoint
 from .position import Position
 from .reading.messages import MessageFormat, describe_json_error
@@ -26,7 +27,7 @@ from .reading.reader import Format, Reader
 from .reading.records import MAX_RECORD, TOO_LARGE
 from .reading.source import Source
 from .reading.table_records import BytesAs
-from .records import RecordPublisher, check_records, print_checked
+from .records import RecordPublisher
 from .rejects import Rejects
 
 # How long deduplication ids are kept with --resume, in seconds.

@@ -16,10 +16,12 @@ from ...messages import Message, PublishItem
 from ...text import count
 from ...text import rate as per_second
 from ...transport.sync import Transport
-from ..common.console import json_line, print_error, print_result, print_text
+from ...validation import MAX_PAGE
+from ..common.console import json_line, print_error, print_text
 from ..common.exit_codes import INTERRUPTED, CommandError, code_of
 from ..common.progress import Bar
 from ..common.terminal import DeferredInterrupts
+from .checking import MAX_CHUNK, cause_of, rejected_json, rejected_text, with_outcomes, with_place
 from .checkpoint import Checkpoint, GrownRow
 from .reading.messages import MessageFormat
 from .reading.reader import Reader
@@ -28,63 +30,8 @@ from .reading.source import CorruptInput
 from .reading.table_records import CHOOSE_BYTES
 from .rejects import Rejects
 
-MAX_CHUNK = 20_000
 # One `publish_many` takes this many chunks of a file, so that the database works while the next one is read.
 CHUNKS_PER_CALL = 4
-# The most messages that `peek` returns.
-MAX_PEEK = 10_000
-
-
-def check_records(
-    transport: Transport[Any],
-    reader: Reader,
-    message_format: MessageFormat,
-    checkpoint: Checkpoint,
-    rejects: Rejects | None,
-) -> int:
-    """Check the records as publishing would, and return the number of the good ones."""
-    checked = 0
-    with Bar("Checking", reader.source.size) as bar:
-        for _, records in checkpoint.remaining(reader, MAX_CHUNK):
-            for record, outcome in _checked(transport, message_format, records):
-                if not isinstance(outcome, InvalidMessage):
-                    checked += 1
-                elif rejects is None:
-                    raise CommandError(_with_place(outcome, record, reader)) from outcome
-                else:
-                    rejects.add(record, _cause(outcome))
-            bar.show(checked, reader.position)
-    return checked
-
-
-def _checked(
-    transport: Transport[Any], message_format: MessageFormat, records: Sequence[Record]
-) -> Iterator[tuple[Record, PublishItem | InvalidMessage]]:
-    """Yield each record with its message, or with the error that publishing it would raise."""
-    messages = message_format.messages(rest := iter(records))
-    for record in records:
-        try:
-            item = next(messages)
-            transport._operations.item(item, 0)
-        except InvalidMessage as error:
-            messages = message_format.messages(rest)
-            yield record, error
-        else:
-            yield record, item
-
-
-def print_checked(json: bool, checked: int, rejects: Rejects | None = None) -> None:
-    """Print the result of a dry run."""
-    text = f"Checked {count(checked, 'message')}. Nothing was published.{_rejected(rejects)}"
-    print_result(json, {"published": 0, "checked": checked, "dry_run": True} | _rejected_json(rejects), text)
-
-
-def _rejected(rejects: Rejects | None) -> str:
-    return f" Rejected {count(rejects.count, 'record')}; see {rejects.path}." if rejects and rejects.count else ""
-
-
-def _rejected_json(rejects: Rejects | None) -> dict[str, int]:
-    return {} if rejects is None else {"rejected": rejects.count}
 
 
 class RecordPublisher:
@@ -135,11 +82,11 @@ class RecordPublisher:
                 "lines": self._checkpoint.lines,
                 "seconds": round(seconds, 3),
             }
-            json_line(result | _rejected_json(self._rejects) | ({"interrupted": True} if interrupted else {}))
+            json_line(result | rejected_json(self._rejects) | ({"interrupted": True} if interrupted else {}))
         elif not interrupted:
             speed = f" in {seconds:,.1f} s ({per_second(done, seconds)})" if done else ""
             duplicates = f" Found {count(self._duplicates, 'duplicate')}." if self._duplicates else ""
-            print_text(f"Published {count(done, 'message')}{speed}.{duplicates}{_rejected(self._rejects)}")
+            print_text(f"Published {count(done, 'message')}{speed}.{duplicates}{rejected_text(self._rejects)}")
         if interrupted:
             maybe = (
                 ", and some of the next ones may be too" if self._stream is not None and self._stream.unknown else ""
@@ -195,7 +142,7 @@ class RecordPublisher:
         """Name the message of a record that an earlier run has published."""
         try:
             group = _as_message(next(self._format.messages([record]))).group_id
-            waiting = self._transport.peek(group, MAX_PEEK)
+            waiting = self._transport.peek(group, MAX_PAGE)
         except InvalidMessage:
             return "its message"
         seqs = [one.seq for one in waiting if one.raw == record[1].decode()]
@@ -266,10 +213,10 @@ class RecordPublisher:
         """Yield the messages of the good records, and add these to `sent`. Set the others aside."""
         position = self._checkpoint.position
         for records in parts:
-            checked = list(_checked(self._transport, self._format, records))
+            checked = list(with_outcomes(self._transport, self._format, records))
             for record, outcome in checked:
                 if isinstance(outcome, InvalidMessage):
-                    rejects.add(record, _cause(outcome))
+                    rejects.add(record, cause_of(outcome))
             # The next message takes the position past these records.
             rejects.save()
             for record, outcome in checked:
@@ -288,7 +235,7 @@ class RecordPublisher:
         cause = error.__cause__
         text, maybe = str(cause), ""
         if isinstance(cause, InvalidMessage) and cause.item is not None:
-            text = _with_place(cause, records[cause.item], self._reader)
+            text = with_place(cause, records[cause.item], self._reader)
             if cause.item == error.index:
                 self._checkpoint.on_line_fixed()
                 if text.endswith(CHOOSE_BYTES):
@@ -321,15 +268,3 @@ class RecordPublisher:
 
 def _as_message(item: Any) -> Message:
     return item if isinstance(item, Message) else Message(*item)
-
-
-def _with_place(error: InvalidMessage, record: Record, reader: Reader) -> str:
-    """Return the error with its place in the input."""
-    number, _, line, _ = record
-    place = f"line {line}, record {number}" if reader.unit == "record" else f"{reader.unit} {line}"
-    return f"{place}: {_cause(error)}"
-
-
-def _cause(error: InvalidMessage) -> str:
-    """Return the text of an error without its position in the chunk."""
-    return str(error).removeprefix(f"item {error.item}: ")
