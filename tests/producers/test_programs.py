@@ -250,6 +250,24 @@ def test_the_command_waits_through_an_outage_while_it_reads_a_pipe(site, tmp_pat
         assert (process.returncode, site.count()) == (0, 2)
 
 
+@posix
+@pytest.mark.not_on("hub on file", "dev server", "one node", reason="each outage takes the command's 10 seconds")
+def test_the_first_line_of_a_resumed_pipe_can_arrive_in_an_outage(site, tmp_path):
+    command = [*COMMAND, "publish", "--url", site.direct, "--queue", site.queue, "--group-field", "g"]
+    command += ["--resume", tmp_path / "progress"]
+    # This is more than a pipe holds, so writing it ends only after the command has begun to read.
+    first = b'{"g":"g","n":1,"text":"%s"}' % (b"x" * 500_000)
+    subprocess.run(command, env=environment(tmp_path), input=first + b"\n", check=True, timeout=SECONDS)
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with subprocess.Popen(command, env=environment(tmp_path), bufsize=0, **pipes) as process:
+        process.stdin.write(first)
+        with site.outage():
+            process.stdin.write(b'\n{"g":"g","n":2}\n')
+            assert b"1 call waits" in process.stderr.readline()
+        process.communicate(timeout=SECONDS)
+    assert (process.returncode, [event["n"] for event in site.events("g")]) == (0, [1, 2])
+
+
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_closing_on_another_loop_reports_what_the_first_one_left(tmp_path):
     async def first():
