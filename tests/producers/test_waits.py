@@ -233,6 +233,27 @@ def test_cancel_says_whether_the_message_is_withdrawn(site, runner, producer):
     assert runner.run(main()) == site.events("g")
 
 
+def test_the_argument_of_cancel_does_not_change_its_result(site, runner, producer):
+    async def main():
+        queue = await producer(timeout=60)
+        with site.outage():
+            for text in (None, "stop"):
+                future = await queue.call("publish_soon", "g", text)
+                waiting = asyncio.create_task(plain(asyncio.wrap_future(future)))
+                await asyncio.sleep(0)
+                # The futures of a blocking queue take no text.
+                assert not (future.cancel(text) if queue.is_async else future.cancel())
+                waiting.cancel()
+                gathered = asyncio.gather(await queue.soon("g", text), return_exceptions=True)
+                gathered.cancel(text)
+                with pytest.raises(asyncio.CancelledError):
+                    await gathered
+        await queue.call("flush")
+
+    runner.run(main())
+    assert site.events("g") == [None, None, "stop", "stop"]
+
+
 @pytest.mark.not_on("embedded", reason="a file has no reply that could be late")
 def test_a_message_in_flight_cannot_be_cancelled(site, runner, producer):
     async def main():

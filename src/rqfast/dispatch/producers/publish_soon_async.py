@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import sys
 from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import closing, suppress
@@ -20,8 +21,6 @@ from .outgoing import Outgoing, Steps, Wait, WaitUntil
 from .waiters import Links
 
 log: logging.Logger = logging.getLogger("rqfast")
-
-_NOT_GIVEN: Any = object()
 
 
 class WatchedFuture(asyncio.Future[Any]):
@@ -56,23 +55,23 @@ class SoonFuture(WatchedFuture):
     group: str
     made: int
 
-    def cancel(self, msg: Any | None = _NOT_GIVEN) -> bool:
+    def cancel(self, msg: Any | None = None) -> bool:
         """Withdraw the call. Return False if it is in flight, has its result, or somebody waits for it.
 
         asyncio ends a wait by cancelling its future. The future then ends too, but the call continues with a new one.
         """
         if self.done():
             return False
-        call, text = self.stream.find(self.made), None if msg is _NOT_GIVEN else msg
+        call = self.stream.find(self.made)
         if self._links and self._links.may_cancel(self):
             self.outgoing.attach_future(call, self.stream, self.get_loop())
-            super().cancel(text)
-            # `gather` passes None. After False, it would return a list instead of raising `CancelledError`.
-            return msg is None
+            super().cancel(msg)
+            # Only asyncio gets True. After False, `gather` would return a list instead of raising `CancelledError`.
+            return sys._getframe(1).f_globals is vars(asyncio.tasks)
         if call.is_sent:
             return False
         self.outgoing.update_soon()
-        return super().cancel(text)
+        return super().cancel(msg)
 
     def set_exception(self, exception: Any, /) -> None:
         with suppress(RuntimeError):  # Its loop has ended, so its callbacks cannot run.
