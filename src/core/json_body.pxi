@@ -11,7 +11,8 @@ cpdef object load_reply(object text):
     try:
         return _loads(text)
     except ValueError as error:
-        if not str(error).startswith("Not enough memory"):
+        # The second text is that of orjson 3.10.
+        if not str(error).startswith(("Not enough memory", "memory allocation failed")):
             raise
     # orjson reserves about twelve times the length, and `json` only what the values need.
     try:

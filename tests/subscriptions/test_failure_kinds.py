@@ -8,6 +8,7 @@ import logging
 import subprocess
 import sys
 
+import orjson
 import pytest
 
 import rqfast
@@ -66,6 +67,16 @@ def test_a_decoder_without_memory_is_retried(batch):
         assert [one.outcome for one in test.settled] == ["Retry", "Ack"]
 
 
+@pytest.fixture(params=["text", "numbers"])
+def large(request):
+    """Return a function that makes an event with this many bytes, which needs far more memory to parse."""
+    if request.param == "numbers":
+        return lambda size: [0] * (size // 2)
+    if orjson.__version__.startswith("3.10."):
+        pytest.skip("this orjson needs little memory for a text")
+    return lambda size: "x" * size
+
+
 LITTLE_MEMORY = """
 import resource, sys, rqfast
 
@@ -85,9 +96,9 @@ worker.run(burst=True)
 
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads its size from /proc")
-def test_a_parser_without_memory_is_retried(tmp_path):
+def test_a_parser_without_memory_is_retried(tmp_path, large):
     with rqfast.connect(tmp_path / "queue.db") as queue:
-        queue.publish("g", "x" * 15_000_000)
+        queue.publish("g", large(15_000_000))
         done = subprocess.run([sys.executable, "-c", LITTLE_MEMORY, tmp_path / "queue.db"], capture_output=True)
         assert b"not enough memory to decode" in done.stderr
         assert (queue.stats().retrying, queue.dead_letters()) == (1, [])
@@ -146,10 +157,28 @@ worker.run(burst=True)
 
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads its size from /proc")
-def test_a_reply_that_needs_much_memory_is_no_outage(place):
+def test_a_reply_that_needs_much_memory_is_no_outage(place, large):
     with rqfast.connect(place.url, queue=place.queue) as queue:
-        queue.publish_many([("g", "small"), ("g", "x" * 12_000_000)])
+        queue.publish_many([("g", "small"), ("g", large(12_000_000))])
         command = [sys.executable, "-c", LITTLE_MEMORY_FOR_REPLIES, place.url, place.queue]
         done = subprocess.run(command, capture_output=True, timeout=100)
         assert b"not enough memory to decode" in done.stderr and b"cannot claim" not in done.stderr
         assert (queue.stats().retrying, queue.dead_letters()) == (1, [])
+
+
+LITTLE_MEMORY_FOR_ORJSON = """
+import resource
+from rqfast._core import decode_reply
+
+body = b'{"results":[{"values":[["%s"]]}]}' % (b"x" * 15_000_000)
+used = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
+resource.setrlimit(resource.RLIMIT_AS, (used + (42 << 20), resource.RLIM_INFINITY))
+[result], _ = decode_reply(body)
+print(len(result["values"][0][0]))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="reads its size from /proc")
+def test_a_reply_is_read_with_less_memory_than_any_orjson_needs():
+    assert subprocess.check_output([sys.executable, "-c", LITTLE_MEMORY_FOR_ORJSON]) == b"15000000\n"
