@@ -345,7 +345,10 @@ cdef class Batch:
         # Put the messages of each group next to each other, if a node would otherwise write their page once for each.
         cdef Publish call
         cdef Py_ssize_t groups = len(self.publish_groups)
-        if self.has_options or self.transactions or not MAX_CACHED_GROUPS < groups <= len(self.publishes) // 2:
+        if self.has_options or not MAX_CACHED_GROUPS < groups <= len(self.publishes) // 2:
+            return 0
+        # The position of an import only counts its rows. Other transactions keep the order of their messages.
+        if not all([_is_import_row(one) for one in self.transactions]):
             return 0
         cdef dict by_group = {group: [] for group in self.publish_groups}
         for call in self.publishes:

@@ -89,6 +89,24 @@ def test_lost_replies_are_no_conflict(site, connect):
     check_stored(site, 50)
 
 
+@pytest.mark.not_on("embedded", "hub on file", reason="only requests to a node are sorted by group")
+@pytest.mark.parametrize("fault", ["a lost request", "a lost reply", "a request that is too large"])
+def test_requests_that_are_sorted_by_group_keep_the_position_and_the_ids(site, connect, fault):
+    many = [(f"g{n % 450}", f"row {n}") for n in range(9000)]
+    rule = {
+        "a lost request": site.proxy.cut_before,
+        "a lost reply": site.proxy.cut_after,
+        "a request that is too large": lambda match: site.proxy.answer(413, match=match),
+    }[fault](contains("row 2000"))
+    queue = connect(timeout=30)
+    seqs = [*queue.publish_many(many[:6000], resume="a"), *queue.publish_many(many, resume="a")]
+    assert rule.hits and seqs != sorted(seqs)
+    stored = rqfast.Database(site.observer).query(f"SELECT seq,group_id,event FROM rqfast_{site.queue}_messages")
+    expected = [(seq, group, f'"{event}"') for seq, (group, event) in zip(seqs, many, strict=True)]
+    assert sorted(map(tuple, stored)) == sorted(expected)
+    assert all(seqs[n] < seqs[n + 450] for n in range(9000 - 450))
+
+
 STORED = [("g", 1), Message("g", 2, headers={"a": 1}), ("h", 3)]
 CHANGED = {
     "event": [("g", 9), *STORED[1:]],
