@@ -26,11 +26,12 @@ def test_each_place_names_the_same_version(library, oldest):
 
 
 OLDER = """
-import pandas, polars, pyarrow, rqfast
+import duckdb, pandas, polars, pyarrow, rqfast
 for library, version, table in [
     (pandas, "1.5.3", pandas.DataFrame({"g": [1]})),
     (polars, "1.9.0", polars.LazyFrame({"g": [1]})),
     (pyarrow, "9.0.0", pyarrow.table({"g": [1]})),
+    (duckdb, "1.1.0", duckdb.sql("SELECT 1 AS g")),
 ]:
     library.__version__ = version
     with rqfast.connect(":memory:") as queue:
@@ -46,5 +47,5 @@ def test_an_older_version_is_refused():
     ran = subprocess.run([sys.executable, "-c", OLDER], capture_output=True, text=True)
     assert ran.stdout.splitlines() == [
         f'{library} must have version {oldest} or newer, got {found}; run: pip install "{library}>={oldest}"'
-        for (library, oldest), found in zip(OLDEST.items(), ["1.5.3", "1.9.0", "9.0.0"], strict=True)
+        for (library, oldest), found in zip(OLDEST.items(), ["1.5.3", "1.9.0", "9.0.0", "1.1.0"], strict=True)
     ], ran.stderr

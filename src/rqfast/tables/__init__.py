@@ -10,5 +10,6 @@ pieces.py          a piece of a table as columns of plain values, and their even
 *_columns.py       gets such columns from one library. It is imported when a table of that library arrives
 arrow_layout.py    the parts and the sizes of Arrow's arrays
 parquet_file.py    the batches of a Parquet file
+duckdb_results.py  the columns of DuckDB that Arrow would change
 polars_queries.py  the result of a `LazyFrame`
 """

@@ -19,9 +19,12 @@ def read_stream(table: Any) -> Pieces:
     """Yield the pieces of an object with `__arrow_c_stream__`."""
     if isinstance(table, pa.RecordBatch | pa.Table):
         batches = table.to_batches() if isinstance(table, pa.Table) else [table]
-        return read_batches(batches, table.schema, range_index(table.schema, table.num_rows))
-    reader = table if isinstance(table, pa.RecordBatchReader) else pa.RecordBatchReader.from_stream(table)
-    return read_batches(reader, None, {})
+        yield from read_batches(batches, table.schema, range_index(table.schema, table.num_rows))
+    elif isinstance(table, pa.RecordBatchReader):
+        yield from read_batches(table, None, {})
+    else:
+        with pa.RecordBatchReader.from_stream(table) as reader:
+            yield from read_batches(reader, None, {})
 
 
 def range_index(schema: Any, rows: int) -> dict[str, range]:

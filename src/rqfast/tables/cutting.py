@@ -6,7 +6,7 @@ with its length, and each value with `VALUE_BYTES` more.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from mmap import mmap
@@ -43,7 +43,7 @@ class LargeRow:
     convert: Callable[[], Piece]
 
 
-Pieces = Iterator[Piece | LargeRow]
+Pieces = Generator[Piece | LargeRow, None, None]
 
 
 def cut(columns: Sequence[RawColumn], rows: int) -> Pieces:

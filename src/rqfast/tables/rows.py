@@ -11,7 +11,7 @@ from ..errors import InvalidMessage
 from ..json_forms import field_value, fields_of, plain_row
 from ..messages import Message, PublishItem, RowField
 from ..text import listed
-from .cutting import LargeRow, cut_piece
+from .cutting import LargeRow, Pieces, cut_piece
 from .ids import id_text
 from .pieces import Piece
 from .query_results import inner_records
@@ -36,6 +36,7 @@ class RowMessages:
         self._group, self._key, self._dedup_id = group, key, dedup_id
         self._encodes = encodes
         self._position = 0
+        self._pieces: Pieces | None = None
 
     def of(self, source: Any) -> Iterator[PublishItem] | AsyncIterator[PublishItem]:
         """Return the messages of a table, a cursor, or an iterable of rows or of tables."""
@@ -43,6 +44,11 @@ class RowMessages:
         if isinstance(parts, Iterable):
             return chain.from_iterable(map(self._part, parts))
         return self._of_async(parts)
+
+    def close(self) -> None:
+        """Stop reading. An error keeps this object alive, and DuckDB runs no query while a result is open."""
+        if self._pieces is not None:
+            self._pieces.close()
 
     async def _of_async(self, parts: AsyncIterable[Any]) -> AsyncIterator[PublishItem]:
         async for part in parts:
@@ -54,7 +60,8 @@ class RowMessages:
             return chain.from_iterable(map(self._piece, cut_piece(part)))
         read = None if type(part) is dict else table_reader(type(part))  # type: ignore[arg-type]
         if read is not None:
-            return chain.from_iterable(map(self._piece, read(part)))
+            self._pieces = read(part)
+            return chain.from_iterable(map(self._piece, self._pieces))
         if isinstance(part, Message):
             raise self._error("a Message has its own group; omit group=", "group")
         if type(part) is not dict and isinstance(self._group, str) and (records := inner_records(part)):

@@ -38,12 +38,19 @@ def table_reader(kind: type) -> TableReader | None:
     if is_kind(kind, "polars", "Series"):
         return lambda series: _reader("polars", "polars_columns", "read_frame")(series.struct.unnest())
     if find_spec("pyarrow"):
-        return _reader("pyarrow", "arrow_columns", "read_stream")
+        return _stream_reader(kind)
     if hasattr(kind, "fetchmany"):
         return None
     if find_spec("polars"):
         return _reader("polars", "polars_columns", "read_frame")
     raise ConfigError(f"reading a {kind.__name__} needs pyarrow; {how_to_install('arrow')}")
+
+
+def _stream_reader(kind: type) -> TableReader:
+    if not is_kind(kind, "duckdb", "DuckDBPyRelation"):
+        return _reader("pyarrow", "arrow_columns", "read_stream")
+    check_version("duckdb")
+    return _reader("pyarrow", "duckdb_results", "read_relation")
 
 
 def _reader(library: str, module: str, name: str) -> TableReader:

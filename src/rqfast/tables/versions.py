@@ -8,7 +8,7 @@ from importlib import import_module
 from ..errors import ConfigError
 
 # A test compares these with pyproject.toml and the docs.
-OLDEST = {"pandas": "2.0", "polars": "1.10", "pyarrow": "17"}
+OLDEST = {"pandas": "2.0", "polars": "1.10", "pyarrow": "17", "duckdb": "1.1.1"}
 
 
 def check_version(library: str) -> None:

@@ -247,9 +247,15 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         """
         with self._hooks.many() if self._hooks else UNOBSERVED as sending:
             validation.validate_publish_many(atomic, with_statements, resume, progress, trust_position)
-            iterable = self._operations.items(prefer_async(iterable), group, key, dedup_id)
+            iterable, close = self._operations.items(prefer_async(iterable), group, key, dedup_id)
             if atomic:
-                return sending.follow(self._publish_atomic(sending.messages(iterable), with_statements, progress))
+                try:
+                    result = self._publish_atomic(sending.messages(iterable), with_statements, progress)
+                except BaseException:
+                    close()
+                    raise
+                result.add_done_callback(lambda _: close())
+                return sending.follow(result)
             dispatcher, outgoing = self._dispatcher, self._outgoing
             loop = dispatcher.check_loop()
             stream = self._operations.row_stream(outgoing, sending.add_headers)
@@ -264,6 +270,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
             task = loop.create_task(work)
             # The task may be cancelled before it starts.
             task.add_done_callback(lambda _: feed.end())
+            task.add_done_callback(lambda _: close())
             return sending.follow(NotedFuture(task))
 
     def _publish_atomic(

@@ -117,15 +117,18 @@ class OperationFactory:
             position,
         )
 
-    def items(self, source: Any, group: RowField | None, key: RowField | None, dedup_id: RowField | None) -> Any:
-        """Return the items of a `publish_many`. With `group`, they are made from the rows of a table."""
+    def items(
+        self, source: Any, group: RowField | None, key: RowField | None, dedup_id: RowField | None
+    ) -> tuple[Any, Callable[[], None]]:
+        """Return the items of a `publish_many`, and a function that ends the reading. `group` makes them of rows."""
         if group is None:
             if key is not None or dedup_id is not None:
                 raise InvalidMessage("key= and dedup_id= name fields of rows, so they need group=", "group")
-            return source
+            return source, lambda: None
         from ..tables.rows import RowMessages
 
-        return RowMessages(group, key, dedup_id, encodes=self._encode is None).of(source)
+        rows = RowMessages(group, key, dedup_id, encodes=self._encode is None)
+        return rows.of(source), rows.close
 
     def row_stream(self, outgoing: Outgoing, add_headers: Callable[[Any], Any] | None) -> _core.RowStream:
         """Return a stream for the items of a `publish_many`."""

@@ -332,13 +332,16 @@ class Transport(Generic[T], metaclass=TransportType):
         """
         with self._hooks.many() if self._hooks else UNOBSERVED as sending:
             validation.validate_publish_many(atomic, with_statements, resume, progress, trust_position)
-            iterable = self._operations.items(iterable, group, key, dedup_id)
-            if atomic:
-                return sending.done(
-                    reported(self._publish_atomic(sending.messages(iterable), with_statements), progress)
-                )
-            feed = self._row_feed(sending, resume, progress, trust_position)
-            return sending.done(self._publish_rows(feed, iterable))
+            iterable, close = self._operations.items(iterable, group, key, dedup_id)
+            try:
+                if atomic:
+                    return sending.done(
+                        reported(self._publish_atomic(sending.messages(iterable), with_statements), progress)
+                    )
+                feed = self._row_feed(sending, resume, progress, trust_position)
+                return sending.done(self._publish_rows(feed, iterable))
+            finally:
+                close()
 
     def _publish_atomic(self, messages: Iterable[PublishItem], with_statements: Any) -> array[int]:
         transaction = self._operations.atomic(messages, with_statements)
