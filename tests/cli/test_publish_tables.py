@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 
+import duckdb
 import pandas as pd
 import polars as pl
 import pyarrow as pa
@@ -228,3 +229,16 @@ def test_the_advice_for_bytes_continues_an_import():
     assert "--reject FILE" in publish(*resume, "--bytes", "text").err
     [result] = publish(*resume, "--bytes", "text", "--reject", "bad", "--json").ok.json
     assert (result["published"], result["rejected"]) == (1, 1)
+
+
+def test_an_interval_is_no_text():
+    with duckdb.connect() as db:
+        db.sql("SELECT 7 AS customer, INTERVAL 1 DAY AS wait").write_parquet("input")
+    assert "the column 'wait' has intervals; save them as text" in publish("--bytes", "text").err
+    assert stored() == []
+
+
+@pytest.mark.skipif(not hasattr(pl, "Int128"), reason="this version of polars has no such column")
+def test_a_type_that_pyarrow_lacks_is_no_damage():
+    pl.DataFrame({"customer": pl.Series([7], dtype=pl.Int128)}).write_parquet("input")
+    assert "64 bits not implemented; nothing was published; save the file again" in publish().err

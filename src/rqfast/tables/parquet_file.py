@@ -45,6 +45,10 @@ def open_parquet(source: Any, **options: Any) -> Any:
 
 def read_parquet(file: Any, bytes_as: BytesAs | None = None) -> Pieces:
     """Yield the pieces of a `ParquetFile`."""
+    for column in file.schema if bytes_as == "text" else ():
+        # pyarrow reads an interval as 12 bytes, which are often valid UTF-8.
+        if column.converted_type == "INTERVAL":
+            raise TypeError(f"the column {column.path!r} has intervals; save them as text or as numbers")
     schema = file.schema_arrow
     return read_batches(_Batches(file), schema, range_index(schema, file.metadata.num_rows), bytes_as)
 

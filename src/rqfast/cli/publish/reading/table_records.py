@@ -72,6 +72,11 @@ class TableFile:
                     f"there is not enough memory to unpack {self._source.label} from row {last + 1} on",
                     "raise the limit of the process or save the file with smaller batches, and ",
                 )
+            except pa.ArrowNotImplementedError as error:
+                failure = CorruptInput(
+                    f"pyarrow cannot read {self._source.label}: {error}",
+                    "save the file again with common types and options, and ",
+                )
             except (pa.ArrowException, OSError, UnicodeDecodeError) as error:
                 failure = CorruptInput(f"{self._source.label} is damaged, incomplete or not {name}: {error}")
             except (TypeError, KeyError) as error:  # Such as two columns with one name, or an unknown time zone.
