@@ -74,7 +74,7 @@ def _converter(kind: Any) -> Callable[[Any], Any] | None:
         return _model
     if is_kind(kind, "msgspec", "Struct"):
         return lambda value: Fragment(sys.modules["msgspec"].json.encode(value))
-    if is_kind(kind, "numpy", "ndarray"):
+    if is_kind(kind, "numpy", "ndarray") and not _is_missing(kind):
         return lambda value: list(value) if value.ndim else value[()]
     if is_kind(kind, "pandas.api.extensions", "ExtensionArray"):
         return list
@@ -119,6 +119,8 @@ def _scalar_converter(kind: type) -> Callable[[Any], Any] | None:
 
 
 def _is_missing(kind: type) -> bool:
+    if is_kind(kind, "numpy.ma.core", "MaskedConstant"):
+        return True
     pandas = sys.modules.get("pandas")
     return pandas is not None and kind in (type(pandas.NA), type(pandas.NaT))
 
@@ -290,6 +292,19 @@ def members_of(value: Any) -> Iterable[tuple[Any, Any]]:
     if isinstance(value, list | tuple) or (is_kind(type(value), "numpy", "ndarray") and value.ndim):
         return enumerate(value)
     return ()
+
+
+def refused_field(model: Any) -> str | None:
+    """Return the first field that pydantic or msgspec cannot write. Their own errors name none."""
+    is_struct = is_kind(type(model), "msgspec", "Struct")
+    for name, value in members_of(model) if is_struct or is_kind(type(model), "pydantic.main", "BaseModel") else ():
+        try:
+            sys.modules["msgspec"].json.encode(value) if is_struct else model.model_dump_json(include={name})
+        except (TypeError, ValueError):
+            return str(name)
+        except AttributeError:  # pydantic 1
+            break
+    return None
 
 
 def field_with(value: Any, is_bad: Callable[[Any], bool]) -> str:

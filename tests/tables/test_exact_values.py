@@ -7,12 +7,14 @@ from datetime import date, datetime
 from decimal import Decimal
 from io import BytesIO
 
+import msgspec
 import numpy as np
 import pandas as pd
 import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pyarrow.parquet.encryption as encryption
+import pydantic
 import pytest
 
 import rqfast
@@ -178,3 +180,33 @@ def test_a_query_that_fails_stores_no_row(tmp_path):
 
 def test_a_query_with_objects():
     assert values(pl.LazyFrame({"g": ["a"], "v": pl.Series([Decimal("1.0")], dtype=pl.Object)})) == ["1.0"]
+
+
+def test_masked_values_are_missing():
+    assert values([{"g": "a", "v": np.ma.array([1, 2], mask=[False, True])}]) == [[1, None]]
+
+
+class Model(pydantic.BaseModel):
+    g: str
+    tags: set[int]
+    v: object
+
+
+class Struct(msgspec.Struct):
+    g: str
+    v: object
+
+
+@pytest.mark.parametrize(
+    "row", [Model(g="a", tags={1}, v=np.int64(1)), Model(g="a", tags={1}, v=b"\xff"), Struct("a", np.int64(1))]
+)
+def test_the_field_that_a_model_cannot_write_is_named(row):
+    assert "row 0: in the field 'v': " in refusal([row], group="g")
+
+
+def test_an_index_that_a_column_hides_is_logged_once(caplog):
+    frame = pd.DataFrame({"buyer": [7, 7, 8]})
+    stored(frame.set_index("buyer", drop=False), group="buyer")
+    assert "the index" not in caplog.text
+    stored([frame.groupby("buyer").agg({"buyer": "count"})] * 2, group="buyer")
+    assert caplog.text.count("the index 'buyer' is not stored") == 1

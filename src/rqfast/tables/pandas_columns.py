@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 
 import numpy as np
@@ -13,12 +14,18 @@ from .cutting import VALUE_BYTES, Pieces, RawColumn, cut
 from .pieces import Column
 from .versions import check_version
 
+log = logging.getLogger("rqfast")
+
+# The indexes that the log has named.
+_hidden: set[Any] = set()
+
 
 def read_frame(frame: Any) -> Pieces:
     """Yield the pieces of a `DataFrame`. An index with a name counts as a column."""
     if frame.columns.nlevels > 1:
         raise TypeError("each column must have one name, but the frame has several levels of them; flatten these first")
     index = frame.index
+    _warn_of_hidden_index(frame)
     levels = [at for at, name in enumerate(index.names) if name is not None and name not in frame.columns]
     names = [*(index.names[at] for at in levels), *frame.columns]
     arrays = [*(index.get_level_values(at).array for at in levels), *(series.array for _, series in frame.items())]
@@ -26,6 +33,20 @@ def read_frame(frame: Any) -> Pieces:
         check_version("pyarrow")
     columns = [RawColumn(name, array, _size_of, _column_of) for name, array in zip(names, arrays, strict=True)]
     return cut(columns, len(frame))
+
+
+def _warn_of_hidden_index(frame: Any) -> None:
+    # This is no error, because an index is often made of its column, as by `to_datetime`.
+    for at, name in enumerate(frame.index.names):
+        if name is None or name in _hidden or list(frame.columns).count(name) != 1:
+            continue
+        if not frame[name].reset_index(drop=True).equals(pd.Series(frame.index.get_level_values(at))):
+            _hidden.add(name)
+            log.warning(
+                "the index %r is not stored, because a column with other values has its name; to store both, rename "
+                "one, as with rename_axis()",
+                name,
+            )
 
 
 def _size_of(array: Any) -> int:

@@ -8,7 +8,7 @@ from typing import Any
 
 from .._core import check_id, row_json
 from ..errors import InvalidMessage
-from ..json_forms import field_value, fields_of, plain_row
+from ..json_forms import field_value, fields_of, plain_row, refused_field
 from ..messages import Message, PublishItem, RowField
 from ..text import listed
 from .cutting import LargeRow, Pieces, cut_piece
@@ -90,7 +90,8 @@ class RowMessages:
             try:
                 event = row_json(event) if self._encodes else plain_row(event)
             except (TypeError, ValueError) as error:
-                raise self._error(str(error), "event") from error
+                field = None if "the field" in str(error) else refused_field(event)
+                raise self._error(f"in the field {field!r}: {error}" if field else str(error), "event") from error
         self._position += 1
         return (group, event) if key is None and dedup_id is None else Message(group, event, dedup_id=dedup_id, key=key)
 
