@@ -1,5 +1,7 @@
 # Request and reply encoding.
 
+from rqfast.json_forms import ORJSON_NO_MEMORY
+
 
 def encode_program(list program not None):
     """Encode a program whose statements come from `StatementTexts(..., as_json=True)`."""
@@ -11,8 +13,7 @@ cpdef object load_reply(object text):
     try:
         return _loads(text)
     except ValueError as error:
-        # The second text is that of orjson 3.10.
-        if not str(error).startswith(("Not enough memory", "memory allocation failed")):
+        if not str(error).startswith(ORJSON_NO_MEMORY):
             raise
     # orjson reserves about twelve times the length, and `json` only what the values need.
     try:

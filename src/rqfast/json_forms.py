@@ -28,6 +28,8 @@ from .object_fields import (
 
 # How many levels of a value an error names.
 MAX_PATH = 6
+# orjson reports a lack of memory as invalid input, with these words. The second text is that of version 3.10.
+ORJSON_NO_MEMORY = ("Not enough memory to allocate", "memory allocation failed")
 
 
 def is_kind(kind: type, module: str, name: str) -> bool:

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from ...errors import ZstdMissing
+from ...json_forms import ORJSON_NO_MEMORY
 from ...messages import NOT_TRIED_AGAIN
 from ...text import describe_exception, describe_for_log, handler_exc_info
 from ..backoff import default_delay
@@ -26,7 +27,7 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 MAX_REMEMBERED = 100_000
 
 # orjson and zstd report a lack of memory as invalid input, with these words.
-NO_MEMORY = re.compile(r"Not enough memory to allocate|memory allocation failed|the compressed .*not enough memory")
+NO_MEMORY = re.compile("|".join([*ORJSON_NO_MEMORY, "the compressed .*not enough memory"]))
 
 
 class Retried(NamedTuple):
