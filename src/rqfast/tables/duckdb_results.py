@@ -1,4 +1,4 @@
-"""Reads a relation of DuckDB as Arrow, without the values that this conversion would change."""
+"""Reads a relation of DuckDB as Arrow. Values that this would change are cast to text first."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 from .arrow_columns import read_stream
 from .cutting import Pieces
 
-# In Arrow, a large UHUGEINT becomes negative, and a time loses its offset. Quoted names and labels are no types.
+# In Arrow, a large UHUGEINT becomes negative, and a time loses its offset. The first group skips quoted names.
 _CHANGED = re.compile(r"""("[^"]*"|'[^']*')|\b(?:UHUGEINT|TIME WITH TIME ZONE)(?=$|[,)\[])""")
 
 

@@ -36,7 +36,7 @@ def read_frame(frame: Any) -> Pieces:
 
 
 def _warn_of_hidden_index(frame: Any) -> None:
-    # This is no error, because an index is often made of its column, as by `to_datetime`.
+    # Only warn, because an index is often a converted copy of its column, as from `to_datetime`.
     for at, name in enumerate(frame.index.names):
         if name is None or name in _hidden or list(frame.columns).count(name) != 1:
             continue

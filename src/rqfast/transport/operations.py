@@ -120,7 +120,7 @@ class OperationFactory:
     def items(
         self, source: Any, group: RowField | None, key: RowField | None, dedup_id: RowField | None
     ) -> tuple[Any, Callable[[], None]]:
-        """Return the items of a `publish_many`, and a function that ends the reading. `group` makes them of rows."""
+        """Return the items of a `publish_many`, and a function that stops reading. With `group`, they are rows."""
         if group is None:
             if key is not None or dedup_id is not None:
                 raise InvalidMessage("key= and dedup_id= name fields of rows, so they need group=", "group")
