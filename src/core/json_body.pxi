@@ -1,6 +1,6 @@
 # Request and reply encoding.
 
-from rqfast.json_forms import ORJSON_NO_MEMORY
+from rqfast.json_forms import ORJSON_NO_MEMORY as _ORJSON_NO_MEMORY
 
 
 def encode_program(list program not None):
@@ -13,7 +13,7 @@ cpdef object load_reply(object text):
     try:
         return _loads(text)
     except ValueError as error:
-        if not str(error).startswith(ORJSON_NO_MEMORY):
+        if not str(error).startswith(_ORJSON_NO_MEMORY):
             raise
     # orjson reserves about twelve times the length, and `json` only what the values need.
     try:
