@@ -21,7 +21,7 @@ from .claim.deep_groups import DeepGroups
 from .claim.held import HeldMessages
 from .claim.job_routes import JobRoutes, has_scheduled
 from .claim.pipeline import Pipeline, Request
-from .claim.room import Room, Wanted, make_room
+from .claim.room import Room, Settled, Wanted, make_room
 from .claim.suspects import Quarantine
 from .delivery import Claimed, Delivery
 from .outages import OUTAGES, OutageLog
@@ -176,7 +176,7 @@ class Consumer:
         elif self.work.is_paused:
             self._end_look(look)
         if claim is not None or saving:
-            self._pipeline.add(Request(settled, saving, wanted, claim, waits, look))
+            self._pipeline.add(Request(Settled.of(settled), saving, wanted, claim, waits, look))
 
     # -- claiming -----------------------------------------------------------------------------------------
 

@@ -7,8 +7,8 @@ import time
 from collections.abc import Callable
 
 from ..delivery import Delivery
-from ..outcomes import is_plain_ack
 from ..subscription import Subscription
+from .room import Settled
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -29,7 +29,7 @@ class DeepGroups:
         self._claims = self._messages = 0
         self._since = self._started = self._handler_seconds = 0.0
 
-    def on_claimed(self, claimed: list[Delivery], settled: list[Delivery], handler_seconds: float) -> None:
+    def on_claimed(self, claimed: list[Delivery], settled: Settled, handler_seconds: float) -> None:
         """Learn from a claim and the settlements of its request. `handler_seconds` is the total so far."""
         if self._is_over or not claimed:
             return
@@ -42,7 +42,7 @@ class DeepGroups:
         self._messages += len(claimed)
         is_backlog = (getattr(claimed[0].message, "published_at", None) or 0.0) <= self._since
         # Retries and commits of other things would not be faster in a run.
-        if len(self._groups) > MAX_GROUPS or not is_backlog or not all(is_plain_ack(one.outcome) for one in settled):
+        if len(self._groups) > MAX_GROUPS or not is_backlog or not settled.are_plain_acks:
             self._claims = 0
         elif self._claims == MIN_CLAIMS:
             self._claims = 0

@@ -12,10 +12,9 @@ from functools import partial
 from typing import Any
 
 from ..._core import ClaimFuture
-from ..delivery import Delivery
 from ..outages import OutageBackoff
 from ..settle.settlement import Settler
-from .room import Wanted
+from .room import Settled, Wanted
 
 # This many requests leave in one round trip. More would cost the database more, and keep the slots no busier.
 REQUESTS_A_TRIP = 4
@@ -39,7 +38,7 @@ class Request:
         was_blocked: whether a handler has kept the loop from reading its reply.
     """
 
-    settled: list[Delivery]
+    settled: Settled
     saving: list[asyncio.Future[Any]]
     wanted: Wanted
     claim: ClaimFuture | None

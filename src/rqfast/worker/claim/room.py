@@ -9,11 +9,12 @@ import math
 import random
 import time
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..._core import AHEAD_BYTES, Lease, event_size
 from ...dispatch.claims.holding import READ_INTERVAL, KnownLimits
 from ..delivery import Delivery
+from ..outcomes import ACK, is_plain_ack
 from ..subscription import Subscription
 
 # Without prefetch=, a subscription has at least what its handlers finish in this many seconds. See `AdaptiveRoom`.
@@ -58,6 +59,26 @@ class Wanted:
     size: int = 0
     taken: int = 0
     is_ahead: bool = False
+
+
+class Settled(NamedTuple):
+    """A summary of the settlements that have left with a claim.
+
+    That claim may wait for long. The deliveries would keep their events and tracebacks in memory meanwhile.
+
+    Attributes:
+        sizes: how many messages the last delivery of each group stood for.
+    """
+
+    deliveries: int
+    sizes: dict[str, int]
+    are_plain_acks: bool
+
+    @classmethod
+    def of(cls, deliveries: list[Delivery]) -> Settled:
+        sizes = {one.message.group_id: one.size for one in deliveries}
+        are_plain_acks = all(is_plain_ack(one.outcome) for one in deliveries if one.outcome is not ACK)
+        return cls(len(deliveries), sizes, are_plain_acks)
 
 
 class Room:
@@ -116,11 +137,9 @@ class Room:
         in_a_row = max(count / self.slots, min(count, self._batch))
         return in_a_row * self._seconds / self._calls if self._calls else math.inf
 
-    def on_claimed(self, wanted: Wanted, claimed: list[Delivery], settled: list[Delivery]) -> None:
+    def on_claimed(self, wanted: Wanted, claimed: list[Delivery], settled: Settled) -> None:
         """Learn from a claim and the settlements of its request."""
-        self._has_one_group = (
-            len(claimed) == len(settled) == 1 and claimed[0].message.group_id == settled[0].message.group_id
-        )
+        self._has_one_group = len(claimed) == settled.deliveries == 1 and claimed[0].message.group_id in settled.sizes
 
     def admit(self, claimed: list[Delivery]) -> list[Delivery]:
         """Return those of these messages that may wait for a slot."""
@@ -200,12 +219,12 @@ class AdaptiveRoom(Room):
         limited = sum(map(self._limits.prefixes.match, self._groups)) if self._limits.prefixes else 0
         return self._base * len(self._groups) / limited if limited else math.inf
 
-    def on_claimed(self, wanted: Wanted, claimed: list[Delivery], settled: list[Delivery]) -> None:
+    def on_claimed(self, wanted: Wanted, claimed: list[Delivery], settled: Settled) -> None:
         super().on_claimed(wanted, claimed, settled)
         groups = [one.message.group_id for one in claimed]
         count = sum([one.size for one in claimed])
         # A group that was just settled has the last turn. So it only comes again if no other one is ready.
-        freed = {one.message.group_id: one.size for one in settled}
+        freed = settled.sizes
         if count < wanted.size or not freed.keys().isdisjoint(groups):
             left = 0 if count < wanted.size else sum([freed[group] for group in freed.keys() - groups])
             # In a small share, the next growth would undo the factor alone, and other workers would get too little.
