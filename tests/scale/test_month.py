@@ -8,6 +8,7 @@ import gc
 import logging
 import sqlite3
 import sys
+import threading
 import time
 import weakref
 from contextlib import closing
@@ -25,6 +26,8 @@ from tests.contract.views import QueueUnderTest, queue_name
 
 HOUR, DAY, DAYS = 3600, 86_400, 31
 IMPORT_ROWS, TENANTS, CLIENTS = 6000, 40, 6
+# The core keeps up to this many freed objects of a class for reuse.
+FREE_LIST = 2048
 
 # The most rows that a table may have in the evening. A new table needs an entry, and load that fills it.
 MAX_ROWS = {
@@ -63,6 +66,11 @@ class Shop:
     def __init__(self, q):
         self.q, self.clock, self.imported = q, Clock(), 0
         self.worker = worker = rqfast.Worker(q.url, queue=q.queue, clock=self.clock, max_poll=0.02)
+        all_slots = threading.Barrier(worker.concurrency)
+
+        @worker.subscriber(prefix="threads/")
+        def occupy_a_thread(event):
+            all_slots.wait(120)
 
         @worker.subscriber(prefix="import/", batch=500, concurrency=500)
         async def imported(rows: list[int]):
@@ -85,6 +93,7 @@ class Shop:
         serving = asyncio.ensure_future(self.worker.serve())
         try:
             async with self.connect() as self.queue:
+                await self.fill_pools()
                 await self.queue.keep_history(DAY)
                 await self.queue.limit("tenant/", running=20, rate=(50, 0.5))
                 await self.queue.schedule("report", "0 3 * * *", "import/report", 0)
@@ -92,6 +101,14 @@ class Shop:
         finally:
             self.worker.stop()
             await serving
+
+    async def fill_pools(self):
+        """Fill the core's free lists and the worker's thread pool. Otherwise, they grow with each new peak."""
+        await asyncio.gather(*(self.queue.publish(f"own/{n}", n) for n in range(FREE_LIST)))
+        leases = await asyncio.gather(*(self.queue.claim(prefix="own/") for _ in range(FREE_LIST)))
+        await self.queue.ack_many(leases)
+        await self.queue.publish_many((f"threads/{n}", n) for n in range(self.worker.concurrency))
+        await self.drain()
 
     async def day(self, day):
         start = self.clock.now
@@ -161,17 +178,18 @@ class Shop:
         [(sizes["schema"],)] = q.sql("SELECT count(*) FROM sqlite_master WHERE name GLOB ?", f"{prefix}*")
         if q.engine == "embedded":
             sizes |= {end: Path(f"{q.database.path}{end}").stat().st_size for end in ("", "-wal")}
-        gc.collect()
-        # The blocks include strings and numbers, which the garbage collector does not know.
-        return sizes | {"objects": count_objects(), "blocks": sys.getallocatedblocks()}
+        return sizes | count_memory()
 
 
-def count_objects():
+def count_memory():
     """Leave out the weak references to cursors. Each connection of sqlite3 clears them only after 200 more."""
-    objects = gc.get_objects()
+    gc.collect()
+    # The blocks include strings and numbers, which the garbage collector does not know.
+    objects, blocks = gc.get_objects(), sys.getallocatedblocks()
     connections = [one for one in objects if issubclass(type(one), sqlite3.Connection)]
     lists = [one for one in gc.get_referents(*connections) if type(one) is list]
-    return len(objects) - sum(type(one) is weakref.ref and one() is None for held in lists for one in held)
+    cursors = sum(type(one) is weakref.ref and one() is None for held in lists for one in held)
+    return {"objects": len(objects) - cursors, "blocks": blocks - cursors}
 
 
 @pytest.mark.slow
