@@ -9,6 +9,7 @@ import itertools
 from collections import Counter
 from collections.abc import Callable
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 import pytest
@@ -20,6 +21,7 @@ from tests.cli.command import call
 # Three steps.
 COUNT = 4500
 LIMITED = "customer/"
+ALWAYS = {"since": datetime(2000, 1, 1, tzinfo=UTC), "until": datetime(2100, 1, 1, tzinfo=UTC)}
 
 
 @contextmanager
@@ -69,6 +71,12 @@ def dead(view, groups=900):
         assert not view.dead_letter_many(leases, "no address")
 
 
+def handled(view):
+    view.keep_history(600)
+    backlog(view)
+    drain(view)
+
+
 def line(view):
     view.limit(LIMITED, running=2)
     view.publish_many((f"{LIMITED}{n}", n) for n in range(COUNT))
@@ -92,6 +100,7 @@ CASES = {
     "redrive": Case(dead, lambda view: view.redrive(), COUNT),
     "redrive_group": Case(lambda view: dead(view, 1), lambda view: view.redrive("g0"), COUNT),
     "redrive_seqs": Case(dead, lambda view: view.redrive(seqs=range(1, COUNT + 1)), COUNT),
+    "replay": Case(handled, lambda view: view.replay(**ALWAYS), COUNT),
     "drop": Case(dead, lambda view: view.drop_dead_letters(range(1, COUNT + 1)), 0),
     "end_limit": Case(line, lambda view: view.limit(LIMITED, None), COUNT),
 }

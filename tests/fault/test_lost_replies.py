@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Callable
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -286,6 +287,33 @@ def test_a_purge_that_cannot_go_on_says_how_far_it_came(one: FaultyQueue) -> Non
     assert len(rows(one)) == 3000
     one.proxied.clear()
     assert view.purge(GROUP) == 3000
+
+
+def fill_history(view) -> dict:
+    view.keep_history(600)
+    view.publish_many((GROUP, n) for n in range(5000))
+    while leases := view.claim_run(limit=1000):
+        view.ack_many(leases)
+    return {"since": datetime(2000, 1, 1, tzinfo=UTC), "until": datetime(2100, 1, 1, tzinfo=UTC)}
+
+
+def test_a_replay_that_cannot_go_on_says_how_far_it_came(one: FaultyQueue) -> None:
+    period = fill_history(one.open())
+    view = one.open(timeout=1.5)
+    one.proxy.cut_before(count=None, skip=1)
+    with pytest.raises(rqfast.OutcomeUnknown, match="stopped after 2000 messages"):
+        view.replay(GROUP, **period)
+    assert len(rows(one)) == 2000
+    one.proxied.clear()
+    assert view.replay(GROUP, **period) == 3000
+    assert view.claim().event == 0
+
+
+def test_a_replay_counts_the_steps_whose_replies_were_lost(one: FaultyQueue) -> None:
+    view = one.open()
+    period = fill_history(view)
+    one.proxy.cut_after(count=2)
+    assert view.replay(GROUP, **period) == len(rows(one)) == 5000
 
 
 # -- connections -------------------------------------------------------------------------------------------

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import closing
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -157,7 +158,8 @@ def test_an_upgrade_reaches_the_current_version_and_keeps_the_state_of_revision_
         f"SELECT group_id, asked FROM rqfast_{REVISED}_groups WHERE asked",
     ]
     if version >= Version(4, 5):
-        reads += [f"SELECT * FROM rqfast_{UNFINISHED}_{table}" for table in ("imports", "trials", "followers", "ended")]
+        crashes = "trials" if version == Version(4, 5) else "messages WHERE crashes AND started"
+        reads += [f"SELECT * FROM rqfast_{UNFINISHED}_{table}" for table in ("imports", crashes, "followers", "ended")]
     before = {read: sql(file, read) for read in reads if version >= Version(4, 1)}
     assert all(before.values()) and versions(file) == {version}
     assert call("schema", "upgrade", "--url", file).ok
@@ -229,3 +231,15 @@ def test_counting_messages_leaves_the_version_and_gives_the_same_figures(file: s
     assert sql(file, "SELECT DISTINCT version FROM rqfast_schema") == [(version.number,)]
     assert call("schema", "upgrade", "--url", file).ok
     assert counted() == before
+
+
+def test_an_old_history_can_be_replayed(file, version, caplog):
+    period = {"since": datetime.fromtimestamp(0, UTC), "until": datetime.fromtimestamp(WRITTEN_AT + HOUR, UTC)}
+    with rqfast.connect(file, queue="orders", create=False, clock=lambda: WRITTEN_AT) as queue:
+        queue.keep_history(HOUR)
+        handled = [(one.seq, one.raw) for one in reversed(queue.history("handled")) if one.state == "done"]
+        assert bool(handled) == (version.number >= 3)
+        assert queue.replay("handled", **period) == len(handled)
+        assert [(one.seq, one.raw) for one in queue.peek("handled")] == handled
+    assert "the history begins at" in caplog.text
+    assert call("verify", "--url", file).ok

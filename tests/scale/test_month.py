@@ -52,6 +52,7 @@ MAX_ROWS = {
     "imports": 7,
     "crashed": 0,  # Only a row of a user table that is removed after a crash leaves one.
     "trials": 0,  # Only a crash during a last attempt leaves a row. tests/contract/test_pruning.py has one.
+    "replayed": 0,  # Only a replay leaves rows. tests/contract/test_replay.py has them pruned.
     "followers": 1,
 }
 

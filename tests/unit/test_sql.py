@@ -336,7 +336,7 @@ BY_SEQ = {
 BY_RANGE = BY_SEQ - {"redrive_pick_all", "redrive_insert", "redrive_groups", "redrive_ready"}
 SORT_A_STEP = {
     "purge_group_last", "purge_queue_count", "cancel_count", "redrive_groups", "find", "find_seq", "history_key",
-    "workers", "timer_groups", "timer_publish", "timer_step", "schedules_due",
+    "workers", "timer_groups", "timer_publish", "timer_step", "schedules_due", "replay_groups",
 }  # fmt: skip
 WALK = ("stats", "groups")
 

@@ -214,6 +214,15 @@ CREATE INDEX {h_group} ON {history}(group_id,done_at)
 -- since: 3
 CREATE INDEX {h_key} ON {history}(key) WHERE key IS NOT NULL
 
+-- name: replayed
+-- since: 4.7
+-- The messages that a replay has returned while its `until` was in the future (operate/replay.sql).
+CREATE TABLE {replayed}(seq INTEGER PRIMARY KEY, until REAL NOT NULL, forget_at REAL NOT NULL)
+
+-- name: r_forget
+-- since: 4.7
+CREATE INDEX {r_forget} ON {replayed}(forget_at)
+
 -- name: workers
 -- since: 3
 -- Processes that run a worker. Each writes its row once a minute.
@@ -238,6 +247,11 @@ CREATE INDEX {m_expires} ON {messages}(expires) WHERE expires IS NOT NULL
 -- When the next timer is due: a run of a schedule, or the expiry of a message. May be too early, but never late.
 -- NULL if there is none.
 ALTER TABLE {state} ADD COLUMN next_timer REAL
+
+-- name: state_kept_since
+-- since: 4.7
+-- Since when the history was complete when `keep` was last set. NULL if it is off, or if an older client turned it on.
+ALTER TABLE {state} ADD COLUMN kept_since REAL
 
 -- name: schedules
 -- since: 4

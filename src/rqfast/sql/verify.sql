@@ -416,6 +416,12 @@ WHERE {in_page(p.attempt)} ORDER BY p.attempt LIMIT :rows
 SELECT p.name, p.* FROM {crashed} p
 WHERE {in_page(p.name)} ORDER BY p.name LIMIT :rows
 
+-- name: page_replayed
+-- parameters: start, skip, rows
+-- key: number
+SELECT p.seq, p.* FROM {replayed} p
+WHERE {in_page(p.seq)} ORDER BY p.seq LIMIT :rows
+
 -- name: page_followers
 -- parameters: start, skip, rows
 -- key: text

@@ -231,7 +231,7 @@ class AdminFactory:
             answer,
             [f"find{end}", self._now(), wanted, most],
             [f"find_dead{end}", wanted, most],
-            ["history_key" if seq is None else "history_seq", self._now(), *NEWEST, most, wanted],
+            ["history_key" if seq is None else "history_seq", self._now(), *NEWEST, most, 0, wanted],
         )
 
     def _found(self, row: list[Any]) -> FoundMessage[Any]:
@@ -256,13 +256,15 @@ class AdminFactory:
             done_at=float(done_at),
         )
 
-    def history(self, group_id: Any, limit: Any, before: Any) -> Query[list[FoundMessage[Any]]]:
+    def history(
+        self, group_id: Any, limit: Any, before: Any, prefix: Any = None, since: float = 0, until: float = NEWEST[0]
+    ) -> Query[list[FoundMessage[Any]]]:
         if before is not None and (not isinstance(before, FoundMessage) or before.done_at is None):
             raise TypeError("before must be a message that history() has returned")
-        start = NEWEST if before is None else (before.done_at, before.seq)
-        page = ["history_all", self._now(), *start, validation.validate_page_size(limit)]
-        if group_id is not None:
-            page = ["history_group", *page[1:], _as_json_list(check_id(group_id, "group_id"))]
+        start = (until, SORTS_LAST) if before is None else (before.done_at, before.seq)
+        bounds = group_bounds(group_id, prefix)
+        name, groups = ("history_all", bounds) if group_id is None else ("history_group", _as_json_list(group_id))
+        page = [name, self._now(), *start, validation.validate_page_size(limit), since, groups]
         return self._query(lambda rows: [self._past(row) for row in rows[0]], page)
 
     def schedules(self) -> Query[list[ScheduleInfo]]:

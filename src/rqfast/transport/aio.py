@@ -8,7 +8,7 @@ import os
 from array import array
 from asyncio import Future
 from collections.abc import AsyncIterable, Callable, Generator, Iterable, Mapping, Sequence
-from datetime import timedelta, tzinfo
+from datetime import datetime, timedelta, tzinfo
 from functools import cached_property, partial
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeAlias, TypeVar, overload
@@ -48,6 +48,7 @@ from ..tables.query_results import prefer_async
 from .admin import AdminFactory, R
 from .operations import OperationFactory, lease_list, lost_leases, message_list, reported, seqs_or_raise
 from .publish_hooks import UNOBSERVED, PublishCall, PublishHooks
+from .replay import Replay
 from .types import T
 from .worker_api import WorkerApi
 
@@ -564,6 +565,18 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
     ) -> CallFuture[list[FoundMessage[T]]]:
         """See `Transport.history`."""
         return self._read(self._admin.history(group_id, limit, before))
+
+    def replay(
+        self, group_id: str | None = None, *, prefix: str | None = None, since: datetime, until: datetime
+    ) -> CallFuture[int]:
+        """See `Transport.replay`. It consists of several calls, so await it before a call that must follow it."""
+        return self._dispatcher.run(self._replay, Replay(self._admin, group_id, prefix, since, until))
+
+    async def _replay(self, call: Replay) -> int:
+        with call.reporting_progress():
+            for step in call.steps():
+                await (self._read(step) if isinstance(step, Query) else self._dispatcher.operate(step))
+        return call.moved
 
     def schedule(
         self,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, NamedTuple
 
 import orjson
@@ -12,7 +13,7 @@ from .._core import check_id
 from ..backends.base import Rows
 from ..error_kinds import Summary, kind_of
 from ..group_filter import prefix_upper_bound
-from ..messages import DeadLetter, GroupInfo
+from ..messages import DeadLetter, FoundMessage, GroupInfo
 from .admin import NEWEST, group_bounds
 from .sync import Transport
 
@@ -68,6 +69,13 @@ class OperatorApi:
     def count_paused(self) -> int:
         """Count the messages that wait because their group is paused."""
         return int(self._rows("stats_paused", self._admin._now())[0][0])
+
+    def history(
+        self, group: str | None, prefix: str | None, since: datetime | None, until: datetime | None, limit: int
+    ) -> list[FoundMessage[Any]]:
+        """Return the newest messages that have left the queue in a period."""
+        period = since.timestamp() if since else 0, until.timestamp() if until else NEWEST[0]
+        return self._transport._read(self._admin.history(group, limit, None, prefix, *period))
 
     def summaries(
         self,

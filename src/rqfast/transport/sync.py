@@ -8,7 +8,7 @@ import time
 from array import array
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent import futures
-from datetime import timedelta, tzinfo
+from datetime import datetime, timedelta, tzinfo
 from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, overload
@@ -46,6 +46,7 @@ from ..schedules import Rule
 from .admin import AdminFactory, R
 from .operations import OperationFactory, lease_list, lost_leases, message_list, reported, seqs_or_raise
 from .publish_hooks import UNOBSERVED, PublishCall, PublishHooks
+from .replay import Replay
 from .types import T
 
 log: logging.Logger = logging.getLogger("rqfast")
@@ -794,6 +795,42 @@ class Transport(Generic[T], metaclass=TransportType):
             before: The last message of the previous page.
         """
         return self._read(self._admin.history(group_id, limit, before))
+
+    def replay(
+        self, group_id: str | None = None, *, prefix: str | None = None, since: datetime, until: datetime
+    ) -> int:
+        """Move the messages that were handled in a period from the history back to the queue. Return their number.
+
+        They keep their ids, events, keys, headers, ranks and due times. So within a rank, they come in their old order,
+        before the messages that wait. Their attempts and steps start again. Deleted, cancelled and expired messages
+        stay out. It logs a warning if the history begins after `since`.
+
+        Workers can keep running. If you repeat the call with the same times, also after an interruption, it returns no
+        message twice.
+
+        Args:
+            group_id: Only messages of this group.
+            prefix: Only messages of groups whose names begin with this text. Without both, it takes all groups.
+            since: The start of the period, with a time zone. It is compared with `done_at` in the history.
+            until: Its end, which is included.
+
+        Raises:
+            ConfigError: The queue keeps no history. See `keep_history`.
+            OutcomeUnknown: It has stopped half-way. Call it again for the rest.
+
+        Example:
+            >>> count = t.replay(prefix="billing/", since=deployed_at, until=fixed_at)
+        """
+        return self._replay(Replay(self._admin, group_id, prefix, since, until))
+
+    def _replay(self, call: Replay) -> int:
+        with call.reporting_progress():
+            for step in call.steps():
+                if isinstance(step, Query):
+                    self._read(step)
+                else:
+                    self._run(step)
+        return call.moved
 
     def schedule(
         self,

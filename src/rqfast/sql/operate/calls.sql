@@ -4,7 +4,7 @@
 -- A call that changes many rows runs in steps, each in its own transaction. A step first saves its plan in the lane's
 -- row. Later statements follow it, so a result can be read after a lost reply:
 --   done    the number of rows that this step changes
---   picked  a JSON list of their groups, or of the seqs of dead letters
+--   picked  a JSON list of their groups, or of the seqs of the rows that return to the queue
 --   upto    where this step ends, or NULL if it is the last one
 --   base    the seq or the time at which the call began. It leaves later rows alone.
 --

@@ -44,32 +44,43 @@ UPDATE {lane} SET (done,picked)=(
 )
 WHERE lane=:lane
 
--- fragment: picked_dead
--- The saved dead letters, as d.
-{picked} j CROSS JOIN {dead} d NOT INDEXED ON d.seq=j.value
+-- fragment: picked_rows
+-- The saved rows of the table {x}, as d. A replay uses this fragment and the next four for the history.
+{picked} j CROSS JOIN {x} d NOT INDEXED ON d.seq=j.value
 
--- name: redrive_insert
--- Keep seqs and due times, so they come in their old order, before newer messages.
-INSERT INTO {messages}({fields()},due,error)
-SELECT {fields(d.)},d.due,d.error FROM {picked_dead}
+-- fragment: return_messages
+-- Keep seqs and due times, so they come in their old order, before newer messages. {x} is their last error.
+INSERT INTO {messages}({fields()},due,error) SELECT {fields(d.)},d.due,{x}
 
--- name: redrive_groups
--- A deleted group returns with the highest priority of its dead letters.
+-- fragment: return_groups
+-- A deleted group returns with the highest priority of its rows.
 INSERT INTO {groups}(group_id,priority,turn)
-SELECT d.group_id,max(d.priority),{fresh_turn}
-FROM {picked_dead} WHERE 1
+SELECT d.group_id,max(ifnull(max(d.priority),0),0),{fresh_turn}
+FROM {picked_rows({x})} WHERE 1
 GROUP BY d.group_id
 ORDER BY min(d.seq)
 ON CONFLICT(group_id) DO UPDATE SET priority=excluded.priority WHERE {groups}.priority<0
 
--- name: redrive_ready
+-- fragment: return_ready
 UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at}
-WHERE group_id IN (SELECT d.group_id FROM {picked_dead})
+WHERE group_id IN (SELECT d.group_id FROM {picked_rows({x})})
 
--- name: redrive_delete
-DELETE FROM {dead}
+-- fragment: delete_picked
+DELETE FROM {x}
 WHERE seq IN (SELECT value FROM {picked})
     AND seq BETWEEN (SELECT min(value) FROM {picked}) AND (SELECT max(value) FROM {picked})
+
+-- name: redrive_insert
+{return_messages(d.error)} FROM {picked_rows({dead})}
+
+-- name: redrive_groups
+{return_groups({dead})}
+
+-- name: redrive_ready
+{return_ready({dead})}
+
+-- name: redrive_delete
+{delete_picked({dead})}
 
 -- operation: drop
 drop_count, dedup_index, drop_forget, drop_steps, drop

@@ -7,9 +7,13 @@
 -- operation: keep_history
 operate_all_followers, keep_history, history_add, history_prune
 
+-- fragment: history_start
+-- Since when the history is complete at the time {x}. If an older client has turned it on, its first row must tell.
+max({x}-keep,coalesce(kept_since,(SELECT min(h.done_at) FROM {history} h INDEXED BY {h_done}),{x}))
+
 -- name: keep_history
 -- parameters: _, seconds
-UPDATE {state} SET keep=CAST({unwrap(:seconds)} AS REAL)
+UPDATE {state} SET keep=CAST({unwrap(:seconds)} AS REAL), kept_since=ifnull({history_start(t)},t)
 
 -- name: history_add
 -- since: 3
@@ -52,7 +56,7 @@ DROP TRIGGER IF EXISTS {history_add}
 DROP TRIGGER IF EXISTS {history_prune}
 
 -- name: history_off
-UPDATE {state} SET keep=NULL
+UPDATE {state} SET keep=NULL, kept_since=NULL
 
 -- name: history_clear
 DELETE FROM {history}
@@ -63,22 +67,25 @@ SELECT {fields(h.)},h.attempts,h.due,max(coalesce(h.priority,0),0),h.error
     ,NULL  -- The history has no steps.
     ,h.state,h.token,h.claimed_at,h.done_at
 FROM {history} h {x}
-    h.done_at>={look_at}-(SELECT keep FROM {state})  -- Hide rows whose time is over.
+    h.done_at>=max(:since,{look_at}-(SELECT keep FROM {state}))  -- Hide rows whose time is over.
     AND (h.done_at,h.seq)<(:before_time,:before_seq)
 ORDER BY h.done_at DESC,h.seq DESC LIMIT :count
 
 -- name: history_all
--- parameters: now, before_time, before_seq, count
-{past(INDEXED BY {h_done} WHERE)}
+-- parameters: now, before_time, before_seq, count, since, bounds
+{past(
+    INDEXED BY {h_done}
+    WHERE (:bounds IS NULL OR h.group_id>=:bounds->>{bounds.first} AND h.group_id<:bounds->>{bounds.end}) AND
+)}
 
 -- name: history_group
--- parameters: now, before_time, before_seq, count, group
+-- parameters: now, before_time, before_seq, count, since, group
 {past(INDEXED BY {h_group} WHERE h.group_id={unwrap(:group)} AND)}
 
 -- name: history_key
--- parameters: now, before_time, before_seq, count, key
+-- parameters: now, before_time, before_seq, count, since, key
 {past(INDEXED BY {h_key} WHERE h."key"={unwrap(:key)} AND)}
 
 -- name: history_seq
--- parameters: now, before_time, before_seq, count, seq
+-- parameters: now, before_time, before_seq, count, since, seq
 {past(NOT INDEXED WHERE h.seq={unwrap(:seq)} AND)}

@@ -6,7 +6,7 @@
 -- parameters: now
 
 -- operation: prune
-prune_dedup, prune_history, prune_imports, prune_trials, prune_crashed, prune_workers
+prune_dedup, prune_history, prune_replayed, prune_imports, prune_trials, prune_crashed, prune_workers
 
 -- fragment: PRUNE_STEP
 2000
@@ -19,6 +19,13 @@ FROM {history} h INDEXED BY {h_done} WHERE h.done_at<{look_at}-(SELECT keep FROM
 
 -- name: prune_history
 DELETE FROM {history} WHERE seq IN (SELECT h.seq {old_history} ORDER BY h.done_at,h.seq LIMIT {PRUNE_STEP})
+
+-- fragment: old_replayed
+FROM {replayed} r INDEXED BY {r_forget} WHERE r.forget_at<{x}
+
+-- name: prune_replayed
+DELETE FROM {replayed}
+WHERE seq IN (SELECT r.seq {old_replayed({look_at})} ORDER BY r.forget_at,r.seq LIMIT {PRUNE_STEP})
 
 -- name: prune_imports
 {delete_imports({look_at})}
@@ -61,6 +68,7 @@ SELECT ifnull(
     (SELECT min(lane) FROM {lane} WHERE at<{day_ago})
     ,iif(
         EXISTS({expired_ids({look_at})}) OR EXISTS(SELECT 1 {old_history}) OR EXISTS(SELECT 1 {old_imports({look_at})})
+            OR EXISTS(SELECT 1 {old_replayed(:now)})
         ,'',NULL
     )
 )

@@ -1,0 +1,81 @@
+-- Returning handled messages from the history to the queue (transport/replay.py). A read finds the messages of each
+-- step, so searching a large history holds up no claim. The step then moves them as a redrive does.
+--
+-- parameters: lane, call, seqs, lowest_seq, highest_seq
+
+-- row: replay
+-- The fields of :call.
+first, end,  -- the bounds of the groups
+since, until,
+began_at,    -- Messages that are handled during the call stay out.
+holder       -- the seq of the message that blocks its group until the next step, if any
+
+-- fragment: to_replay
+-- True if the call returns the row d of the history.
++d.done_at BETWEEN :call->>{replay.since} AND min(:call->>{replay.until},:call->>{replay.began_at})
+AND d.state='done'
+AND (SELECT r.until FROM {replayed} r WHERE r.seq=d.seq) IS NOT :call->>{replay.until}
+
+-- name: replay_history
+-- parameters: now
+-- The time, how long the history is kept, and since when it is complete.
+SELECT {look_at},keep,{history_start({look_at})} FROM {state}
+
+-- name: replay_count
+-- parameters: call
+SELECT count(*) FROM {history} d INDEXED BY {h_group}
+WHERE d.group_id>=:call->>{replay.first} AND d.group_id<:call->>{replay.end} AND {to_replay}
+
+-- name: replay_page
+-- parameters: call, group, done_at, seq, count
+-- The messages from this position on, group by group.
+SELECT d.group_id,d.done_at,d.seq FROM {history} d INDEXED BY {h_group}
+WHERE (d.group_id,d.done_at,d.seq)>=({unwrap(:group)},:done_at,:seq)
+    AND d.group_id<:call->>{replay.end} AND {to_replay}
+ORDER BY d.group_id,d.done_at,d.seq LIMIT :count
+
+-- operation: replay
+replay_pick, replay_insert, replay_groups, replay_unblock, replay_block, replay_ready, replay_remember, replay_delete
+
+-- name: replay_pick
+-- Check each message again, because another call may have returned it since the read.
+UPDATE {lane} SET (done,picked)=(
+    SELECT count(*),json_group_array(j.value) FROM json_each(:seqs) j
+    WHERE EXISTS(SELECT 1 FROM {history} d WHERE d.seq=j.value AND {to_replay})
+)
+WHERE lane=:lane
+
+-- name: replay_insert
+{return_messages(NULL)} FROM {picked_rows({history})}
+
+-- name: replay_groups
+{return_groups({history})}
+
+-- fragment: UNFINISHED
+-- The error of the message that blocks its group. Operators see it as the reason.
+'waiting for the rest of a replay'
+
+-- name: replay_unblock
+UPDATE {messages} INDEXED BY {m_lock} SET locked_by=NULL, lock_expiry=NULL, error=NULL
+WHERE group_id IN (SELECT d.group_id FROM {picked_rows({history})})
+    AND locked_by IS NOT NULL AND locked_by={PARKED} AND error={UNFINISHED} AND attempts=0
+
+-- name: replay_block
+-- A group that needs several steps is parked between them. Otherwise a quick worker could reach its newer messages
+-- before all old ones are back. If the call is interrupted, the group continues after a minute.
+UPDATE {messages} SET locked_by={PARKED}, lock_expiry={t}+60, error={UNFINISHED}
+WHERE seq=(SELECT value FROM {picked} WHERE value=:call->>{replay.holder})
+
+-- name: replay_ready
+{return_ready({history})}
+
+-- name: replay_remember
+-- If `until` is still to come, the messages can be handled again before it, and a repetition must skip them. That
+-- matters until the history forgets them. An `until` in the far future counts as 30 days here.
+INSERT OR REPLACE INTO {replayed}(seq,until,forget_at)
+SELECT j.value,:call->>{replay.until},min(:call->>{replay.until},s.t+2592000)+ifnull(s.keep,0)
+FROM {state} s CROSS JOIN {picked} j
+WHERE :call->>{replay.until}>=s.t
+
+-- name: replay_delete
+{delete_picked({history})}
