@@ -14,6 +14,7 @@ from .errors import ConfigError
 from .redaction import RedactedStr, hidden_auth
 
 URL_VARIABLE = "RQFAST_URL"
+QUEUE_VARIABLE = "RQFAST_QUEUE"
 DISCOVER_VARIABLE = "RQFAST_DISCOVER"
 RQLITE_SCHEMES = ("http", "https", "rqlite", "rqlites")
 

@@ -62,6 +62,16 @@ class GroupFilter:
             return group in self.groups
         return group.startswith(self.prefix or "")
 
+    def overlaps(self, other: GroupFilter) -> bool:
+        """Return whether there is a name that both filters select."""
+        if self.groups is not None and other.groups is not None:
+            return not set(self.groups).isdisjoint(other.groups)
+        if self.groups is not None:
+            return any(map(other.includes, self.groups))
+        if other.groups is not None:
+            return other.overlaps(self)
+        return self.includes(other.prefix or "") or other.includes(self.prefix or "")
+
     def __str__(self) -> str:
         if self.groups is not None:
             shown = ", ".join(map(repr, self.groups[:3]))

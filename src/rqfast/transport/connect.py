@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import logging
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from functools import cache
 from typing import Any, TypeVar, Unpack
 
 from ..backends.base import Backend
-from ..database_url import parse_database_url
+from ..database_url import QUEUE_VARIABLE, parse_database_url
 from ..hooks import Hooks, HookSet, validate_hooks
 from ..redaction import redact_options, redact_url
 from . import rqlite, sqlite
@@ -17,6 +19,8 @@ from .rqlite import AsyncRqliteTransport, RqliteTransport
 from .sqlite import AsyncSqliteTransport, SqliteTransport
 from .sync import Transport
 from .types import ConnectOptions, T
+
+log: logging.Logger = logging.getLogger("rqfast")
 
 Q = TypeVar("Q", bound=Transport[Any] | AsyncTransport[Any])
 
@@ -58,6 +62,7 @@ def connect(
     url = redact_url(url)
     where = parse_database_url(url)
     options = redact_options(options)
+    _check_queue_variable(where.url, options)
     hook_set = HookSet(validate_hooks(hooks))
     kind: Any = RqliteTransport if where.is_rqlite else SqliteTransport
     transport: Transport[T] = kind.from_url(where.url, decode=decode, **options)
@@ -80,6 +85,7 @@ def connect_async(
     url = redact_url(url)
     where = parse_database_url(url)
     options = redact_options(options)
+    _check_queue_variable(where.url, options)
     hook_set = HookSet(validate_hooks(hooks))
     kind: Any = AsyncRqliteTransport if where.is_rqlite else AsyncSqliteTransport
     connection: PendingConnection[AsyncTransport[T]] = kind.from_url(where.url, decode=decode, **options)
@@ -93,6 +99,21 @@ def make_backend(url: str | os.PathLike[str] | None, **options: Any) -> Backend:
     if where.is_rqlite:
         return rqlite.make_backend(AsyncRqliteTransport, where.url, options.pop("timeout", 10.0), options)[1]
     return sqlite.make_backend("AsyncSqliteTransport", where.url, options)[1]
+
+
+def _check_queue_variable(url: str, options: Mapping[str, Any]) -> None:
+    """Warn if commands with the same environment would open another queue. `queue=None` is a choice."""
+    name = os.environ.get(QUEUE_VARIABLE)
+    if name and "queue" not in options and not options.get("prefix") and not url.endswith(":memory:"):
+        _warn_once(name)
+
+
+@cache
+def _warn_once(name: str) -> None:
+    log.warning(
+        "%s is %r, but only the rqfast command reads it, and this program opens the default queue; to use the same "
+        "queue, pass queue=os.environ[%r]", QUEUE_VARIABLE, name, QUEUE_VARIABLE,
+    )  # fmt: skip
 
 
 def _add_hooks(transport: Q, hook_set: HookSet) -> Q:

@@ -66,6 +66,11 @@ class Context(OldContext):
         return self._delivery.message.group_id
 
     @property
+    def key(self) -> str | None:
+        """The `key` that the message was published with. None if it has none, and for a row of an `Inbox`."""
+        return getattr(self._delivery.message, "key", None)
+
+    @property
     def headers(self) -> Mapping[str, Header]:
         """The message's headers (str to str, int, float, bool or None)."""
         return self._delivery.message.headers

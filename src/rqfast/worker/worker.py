@@ -130,6 +130,7 @@ class Worker(OldWorker):
         self.schedules: list[Schedule] = []
         self.startup_hooks: list[Callable[..., Any]] = []
         self.shutdown_hooks: list[Callable[..., Any]] = []
+        self._overlapping: set[str] = set()
         self._options = {"queue": queue_of(queue, options.pop("prefix", None))} | options
         self._run: RunningWorker | None = None
         self._starting = False
@@ -357,7 +358,10 @@ class Worker(OldWorker):
     async def _connect(self, url: str | os.PathLike[str] | None) -> AsyncTransport[Any] | None:
         """Open a transport. Return None if the worker is stopped meanwhile."""
         url = parse_database_url(url).url
-        connection = connect_async(url, hooks=self.hooks, **(self._options | self.queue_options))
+        options = self._options | self.queue_options
+        if options["queue"] is None:
+            del options["queue"]  # Nobody has chosen the default queue, so connect_async may warn about RQFAST_QUEUE.
+        connection = connect_async(url, hooks=self.hooks, **options)
         connecting: asyncio.Task[AsyncTransport[Any]] = asyncio.ensure_future(connection)
         slow_log = asyncio.ensure_future(_log_if_slow(self.name, connection))
         with self._lock:

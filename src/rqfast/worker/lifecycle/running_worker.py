@@ -28,6 +28,7 @@ from ..subscription import Subscription
 from .burst import wait_until_done
 from .heartbeat import Heartbeat
 from .lease_renewal import LeaseRenewer
+from .overlaps import warn_about_overlaps
 from .paused_subscriptions import Pauses
 from .schedules import store_schedules, watch_schedules
 
@@ -179,6 +180,7 @@ class RunningWorker:
                     "%s: max_attempts= and dead_letter= are not set, so a message that keeps failing blocks its group",
                     consumer.name,
                 )
+        warn_about_overlaps(self._worker.subscriptions, self._worker.schedules, self._worker._overlapping)
         await store_schedules(self.transport, self._worker.name, self._worker.schedules)
         self.lease_renewer.start([one.slots for one in self.consumers])
         await self.pauses.start(self.consumers)

@@ -1,0 +1,139 @@
+"""Several consumers of one event: keys are passed on, one consumer can replay, and common mistakes get a warning."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from datetime import timedelta
+
+import pytest
+
+import rqfast
+from rqfast import Ack, Context, Dead, Message
+from tests.contract.test_interrupted_calls import ALWAYS
+from tests.contract.views import queue_name
+from tests.subscriptions.place import run, serving, until
+
+
+@pytest.mark.parametrize("options", [{}, {"run": 10}])
+def test_a_copy_keeps_the_key_of_its_order(place, options):
+    worker = place.worker()
+
+    @worker.subscriber(prefix="orders/", **options)
+    def copy(order: int, ctx: Context):
+        return Ack(publish=[Message("billing/7", order, key=ctx.key)])
+
+    worker.subscriber(prefix="billing/", name="bill", max_attempts=1, dead_letter=True)(lambda order: Dead("no tax"))
+    with rqfast.connect(place.url, queue=place.queue) as queue:
+        queue.publish_many([("orders/7", 1), Message("orders/7", 2, key="order-2")])
+        worker.run(burst=True)
+        assert [one.key for one in queue.dead_letters()] == [None, "order-2"]
+
+
+@pytest.mark.slow
+def test_two_replays_at_once_give_a_running_worker_each_message_once_and_in_order(place):
+    worker, seen = place.worker(), defaultdict(list)
+    sizes = {"deep": 4500} | {f"g{n}": 30 for n in range(100)}
+    total = sum(sizes.values())
+
+    @worker.subscriber(run=500)
+    async def bill(n: int, ctx: Context):
+        seen[ctx.group].append((n, ctx.attempt))
+
+    async def scenario():
+        async with place.connect() as queue, place.connect() as other, serving(worker):
+
+            async def is_empty():
+                return not (await queue.stats()).messages
+
+            await queue.keep_history(3600)
+            await queue.publish_many((group, n) for n in range(4500) for group, size in sizes.items() if n < size)
+            await until(is_empty, "the first round")
+            assert sum(await asyncio.gather(queue.replay(**ALWAYS), other.replay(**ALWAYS))) == total
+            await until(is_empty, "the second round")
+
+    run(scenario())
+    assert seen == {group: [(n, 1) for n in range(size)] * 2 for group, size in sizes.items()}
+
+
+def test_a_replayed_message_runs_its_steps_again(embedded_place):
+    worker, calls = embedded_place.worker(), []
+
+    @worker.subscriber()
+    def bill(n: int, ctx: Context):
+        ctx.step("charge", calls.append, n)
+
+    with rqfast.connect(embedded_place.url, queue=embedded_place.queue) as queue:
+        queue.keep_history(3600)
+        queue.publish("a", 1)
+        worker.run(burst=True)
+        queue.replay(**ALWAYS)
+        worker.run(burst=True)
+    assert calls == [1, 1]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "warnings"),
+    [
+        ({"prefix": "a/"}, {"prefix": "a/"}, 1),
+        ({"prefix": "a/b"}, {"prefix": "a/"}, 1),
+        ({}, {"group": "a"}, 1),
+        ({"group": "a/1"}, {"prefix": "a/"}, 1),
+        ({"groups": ["a", "b"]}, {"groups": ["b", "c"]}, 1),
+        ({}, {"min_priority": 1}, 1),
+        ({"prefix": "a/"}, {"prefix": "b/"}, 0),
+        ({"prefix": "a/"}, {"group": "a"}, 0),
+        ({"group": "a"}, {"group": "ab"}, 0),
+    ],
+)
+def test_subscriptions_with_the_same_groups_get_one_warning(embedded_place, caplog, first, second, warnings):
+    worker = embedded_place.worker()
+    worker.subscriber(name="mail", **first)(lambda order: None)
+    worker.subscriber(name="search", **second)(lambda order: None)
+    for _ in range(2):
+        worker.run(burst=True)
+    lines = [line for line in caplog.messages if "match the same groups" in line]
+    assert len(lines) == warnings
+    assert all("'mail'" in line and "'search'" in line for line in lines)
+
+
+def test_periodic_jobs_and_slots_for_urgent_messages_get_no_warning(embedded_place, caplog):
+    def handle(order):
+        pass
+
+    worker = embedded_place.worker()
+    worker.subscriber()(handle)
+    worker.subscriber(name="urgent", min_priority=1)(handle)
+    worker.every(timedelta(hours=1), name="report")(lambda: None)
+    worker.run(burst=True)
+    assert "match the same groups" not in caplog.text
+
+
+async def open_async(url, **options):
+    await (await rqfast.connect_async(url, **options)).close()
+
+
+def run_worker(url, **options):
+    worker = rqfast.Worker(url, **options)
+    worker.subscriber(name="ship")(lambda order: None)
+    worker.run(burst=True)
+
+
+OPENERS = {
+    "connect": lambda url, **options: rqfast.connect(url, **options).close(),
+    "connect_async": lambda url, **options: run(open_async(url, **options)),
+    "Worker": run_worker,
+}
+
+
+@pytest.mark.parametrize("opener", OPENERS)
+def test_a_program_that_ignores_the_queue_variable_warns_once(embedded_place, monkeypatch, caplog, opener):
+    monkeypatch.setenv("RQFAST_QUEUE", queue_name())
+    OPENERS[opener](embedded_place.url, queue="named")
+    OPENERS[opener](":memory:")
+    with rqfast.connect(embedded_place.url, queue=None) as queue:
+        assert "RQFAST_QUEUE" not in caplog.text
+        for _ in range(2):
+            OPENERS[opener](embedded_place.url)
+        assert sum("RQFAST_QUEUE" in line for line in caplog.messages) == 1
+        assert queue.queues() == ["", "named"]
