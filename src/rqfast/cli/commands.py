@@ -37,6 +37,7 @@ SECTIONS = {
         "cancel": "delete the waiting messages with a key",
         "purge": "delete all messages of a group or a whole queue",
         "dead": "list, show, redrive or drop dead letters",
+        "replay": "handle the messages of a period again",
         "schedules": "list, pause, resume, run or remove schedules",
         "imports": "list or forget the positions of publish_many(resume=)",
     },

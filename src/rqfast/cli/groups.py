@@ -12,7 +12,7 @@ from ..transport.admin import STATES
 from .common.console import print_list
 from .common.database import open_queue
 from .common.group_table import COLUMNS
-from .common.options import Json, Limit, Queue, Url
+from .common.options import Json, Limit, Prefix, Queue, Url
 
 Order: TypeAlias = Literal["oldest", "depth", "attempts"]
 
@@ -35,6 +35,8 @@ def groups(
     ] = "oldest",
     limit: Limit = 100,
     json: Json = False,
+    *,
+    prefix: Prefix = None,
 ) -> None:
     """List the groups of a queue, with their state and what blocks them.
 
@@ -42,6 +44,6 @@ def groups(
     orders the groups that wait for a limit. To see the order of the messages within a group, use `rqfast peek`.
     """
     with open_queue(url, queue) as transport:
-        found = transport.groups(state=state, order=order, limit=limit)
-    empty = "No groups." if state is None else f"No {state} groups."
+        found = transport.groups(state=state, order=order, limit=limit, prefix=prefix or None)
+    empty = f"No {f'{state} ' if state else ''}groups{' with this prefix' if prefix else ''}."
     print_list(json, found, asdict, COLUMNS, empty=empty, limit=limit)

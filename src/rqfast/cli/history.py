@@ -8,13 +8,15 @@ from typing import Annotated
 import typer
 
 from ..text import age, brief, describe_queue
+from ..transport.operator_api import OperatorApi
 from ..units import parse_duration
 from .common.console import Column, print_result
 from .common.database import name_of, open_queue
 from .common.exit_codes import InvalidUsage
 from .common.messages import print_messages
-from .common.options import GroupOrAll, Json, Limit, Payload, Queue, Url, Yes
+from .common.options import GroupOrAll, Json, Limit, Payload, Prefix, Queue, Url, Yes
 from .common.text import confirm_or_exit
+from .common.times import FORMS, check_order, parse_time
 
 COLUMNS = (
     Column("id", lambda message: str(message.seq), right=True),
@@ -47,18 +49,31 @@ def history(
     payload: Payload = False,
     yes: Yes = False,
     json: Json = False,
+    *,
+    prefix: Prefix = None,
+    since: Annotated[
+        str | None,
+        typer.Option(help=f"Only messages that ended since this time, {FORMS}. 2h is two hours ago.", metavar="TIME"),
+    ] = None,
+    until: Annotated[str | None, typer.Option(help="Only messages that ended until this time.", metavar="TIME")] = None,
 ) -> None:
     """Show the messages that were handled or deleted, the newest first.
 
     The history is off until you turn it on with --keep, once for each queue. It makes claims and acks slower.
     """
     if keep is not None:
-        if group is not None:
-            raise InvalidUsage("--keep applies to the whole queue; omit GROUP")
+        for name, value in (("GROUP", group), ("--prefix", prefix), ("--since", since), ("--until", until)):
+            if value is not None:
+                raise InvalidUsage(f"--keep applies to the whole queue; omit {name}")
         _set(url, queue, keep, yes, json)
         return
+    if group is not None and prefix is not None:
+        raise InvalidUsage("pass either GROUP or --prefix, not both")
+    start = None if since is None else parse_time(since, "--since", may_be_relative=True)
+    end = None if until is None else parse_time(until, "--until", may_be_relative=True)
+    check_order(start, end)
     with open_queue(url, queue) as transport:
-        messages = transport.history(group, limit=limit)
+        messages = OperatorApi(transport).history(group, prefix, start, end, limit)
         is_off = not messages and transport.stats().history_seconds is None
     empty = "The history is off. Turn it on with `rqfast history --keep 7d`." if is_off else "No handled messages."
     more = ("state", "worker_id", "claimed_at", "done_at")

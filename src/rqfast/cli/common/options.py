@@ -7,10 +7,8 @@ from typing import Annotated, Any, TypeAlias
 import typer
 
 from ... import old_forms
-from ...database_url import URL_VARIABLE
+from ...database_url import QUEUE_VARIABLE, URL_VARIABLE
 from ...units import parse_duration
-
-QUEUE_VARIABLE = "RQFAST_QUEUE"
 
 Url: TypeAlias = Annotated[
     str | None,
@@ -47,6 +45,9 @@ Group: TypeAlias = Annotated[str, typer.Argument(help="Group name.", metavar="GR
 GroupOrAll: TypeAlias = Annotated[
     str | None,
     typer.Argument(help="Group name. Omit it for the whole queue.", metavar="GROUP", show_default=False),
+]
+Prefix: TypeAlias = Annotated[
+    str | None, typer.Option("--prefix", help="Only groups whose names begin with this text.", metavar="TEXT")
 ]
 MessageId: TypeAlias = Annotated[int, typer.Argument(help="Id of the message.", metavar="ID", show_default=False)]
 

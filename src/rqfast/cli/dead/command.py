@@ -19,7 +19,7 @@ from ..common.database import name_of, open_queue
 from ..common.dead_letters import COLUMNS, redriven
 from ..common.exit_codes import CommandError, InvalidUsage
 from ..common.messages import fields
-from ..common.options import Json, Limit, MessageId, Payload, Queue, Url, Yes, is_given, mark_default
+from ..common.options import Json, Limit, MessageId, Payload, Prefix, Queue, Url, Yes, is_given, mark_default
 from ..common.progress import Bar, progress_of
 from ..common.text import all_of, confirm_or_exit, describe_target, suggest_command
 from .export import write_lines
@@ -45,9 +45,6 @@ Ids: TypeAlias = Annotated[
     list[int] | None, typer.Argument(help="Ids of the dead letters.", metavar="ID", show_default=False)
 ]
 OfGroup: TypeAlias = Annotated[str | None, typer.Option("--group", help="Only dead letters of this group.")]
-Prefix: TypeAlias = Annotated[
-    str | None, typer.Option("--prefix", help="Only groups whose names begin with this text.")
-]
 Like: TypeAlias = Annotated[
     int | None, typer.Option("--like", min=1, help="Only dead letters with the same error as this one.", metavar="ID")
 ]

@@ -14,7 +14,7 @@ import typer
 
 from ... import old_forms
 from ...backends.hub.address import HUB_VARIABLE
-from ...database_url import URL_VARIABLE, parse_database_url
+from ...database_url import QUEUE_VARIABLE, URL_VARIABLE, parse_database_url
 from ...errors import ConfigError, QueueMissing
 from ...transport.connect import connect
 from ...transport.user_sql import Database
@@ -26,7 +26,7 @@ from ..common.exit_codes import FAILED, InvalidUsage
 from ..common.loading import load_object
 from ..common.log import Level, log_to_stderr
 from ..common.metrics import MetricsPort, serve_metrics
-from ..common.options import QUEUE_VARIABLE, Create, Json
+from ..common.options import Create, Json
 from ..common.supervised import Parent
 from .groups import all_groups
 from .hub_process import hub_for_processes

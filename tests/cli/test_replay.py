@@ -1,0 +1,88 @@
+"""`rqfast replay`, and the filters of `history` and `groups` that find its messages."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta, timezone
+
+import pytest
+
+import rqfast
+from tests.cli.command import call, rqfast_command
+from tests.contract.views import Clock
+
+START = datetime.now(UTC).replace(microsecond=0) - timedelta(hours=30)
+
+
+def hour(n):
+    return f"{START + timedelta(hours=n):%Y-%m-%d %H:%M:%S}"
+
+
+@pytest.fixture
+def command(place):
+    """Runs commands on a queue that has handled a message of each group 30, 20 and 10 hours ago."""
+    clock = Clock(START.timestamp())
+    assert call("queues", "drop", place.name, "--yes", "--url", place.url).ok
+    with rqfast.connect(place.url, queue=place.name, clock=clock) as queue:
+        queue.keep_history(timedelta(days=7))
+        for n in range(3):
+            queue.publish_many((group, n) for group in ("billing/7", "billing/8", "search/7"))
+            queue.ack_many(queue.claim_many(limit=3))
+            clock.advance(36_000)
+    return lambda *words, **options: call(*words, *place.options, **options)
+
+
+def groups_of(ran):
+    return sorted(one["group_id"] for one in ran.ok.json)
+
+
+def test_history_takes_a_prefix_and_a_period(command):
+    in_tokyo = (START + timedelta(hours=10)).astimezone(timezone(timedelta(hours=9))).isoformat()
+    for words, expected in [
+        (["--prefix", "search/"], ["search/7"] * 3),
+        (["--prefix", "billing/", "--since", hour(10), "--until", in_tokyo], ["billing/7", "billing/8"]),
+        (["billing/7", "--since", "25h"], ["billing/7"] * 2),
+        (["billing/7", "--until", f"{hour(9)} UTC"], ["billing/7"]),
+        (["--prefix", "%"], []),
+    ]:
+        assert groups_of(command("history", "--json", *words)) == expected
+
+
+def test_replay_shows_the_number_and_asks(command):
+    words = ["replay", "--prefix", "billing/", "--since", hour(5), "--until", hour(25)]
+    assert "use --yes" in command(*words).err
+    refused = command(*words, stdin=b"n\n", on_terminal=True)
+    assert refused.status == 1 and "Replay 4 messages of the groups billing/*" in refused.err
+    assert groups_of(command("groups", "--json")) == []
+    assert "Moved 4 messages" in command(*words, stdin=b"y\n", on_terminal=True).out
+    assert command(*words).ok.out.startswith("Nothing to replay.")
+    assert command("replay", "search/7", *words[3:], "--yes", "--json").ok.json[0]["replayed"] == 2
+    assert groups_of(command("groups", "--json", "--prefix", "billing/")) == ["billing/7", "billing/8"]
+    assert command("groups", "--prefix", "mail/").ok.lines == ["No groups with this prefix."]
+
+
+def test_replay_warns_once_about_a_short_history_and_needs_one(command, place, folder):
+    words = ["replay", "--since", hour(-1), "--until", hour(1), "--yes"]
+    ran = rqfast_command(folder, *words, *place.options)
+    assert ran.stdout.startswith("Moved 3 messages")
+    assert ran.stderr.count(f"the history begins at {hour(0)} UTC") == 1
+    assert command("history", "--keep", "off", "--yes").ok
+    assert "keep_history" in command(*words).err
+
+
+@pytest.mark.parametrize(
+    ("words", "text"),
+    [
+        (["replay", "--since", "2027-01-01"], "--until"),
+        # A repetition would mean another period.
+        (["replay", "--since", "2h", "--until", "2027-01-01"], "--since must be a date and time"),
+        (["replay", "--since", "2027-01-02", "--until", "2027-01-01"], "--since must not be after --until"),
+        (["replay", "a", "--prefix", "a", "--since", "2027-01-01", "--until", "2027-01-02"], "not both"),
+        (["history", "--since", "1798011200"], "or an age such as 2h"),
+        (["history", "--until", "99999999w"], "--until must be"),
+        (["history", "a", "--prefix", "a"], "not both"),
+        (["history", "--keep", "off", "--prefix", "a"], "omit --prefix"),
+    ],
+)
+def test_wrong_options_are_refused(folder, words, text):
+    ran = call(*words, "--url", "q.db")
+    assert ran.status == 2 and text in ran.err
