@@ -122,6 +122,10 @@ nav:
           - Inbox: reference/inbox.md
           - Testing and web frameworks: reference/testing.md
           - Metrics and tracing: reference/observe.md
+      - Connections: reference/connections.md
+      - Rules for workers: reference/handling.md
+      - Rules for producers: reference/producers.md
+      - Rules for steps: reference/steps.md
       - Sizes and timeouts: limits.md
       - Benchmarks: benchmarks.md
       - Compare the transports: comparing.md

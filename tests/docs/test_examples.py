@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import ast
 import importlib.util
+import logging
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+import rqfast
+from tests.cluster import Cluster
 from tests.docs.pages import ROOT, Block, blocks, pages
 from tests.docs.programs import run_programs
 
@@ -45,3 +49,35 @@ def test_the_examples_run(page: str, tmp_path: Path) -> None:
     assert run_programs(tmp_path, [block.text for block in able]) == [block.output for block in able]
     if able != examples:
         pytest.skip(f"{', '.join(sorted(set().union(*map(missing, examples))))}: not installed")
+
+
+@pytest.mark.slow
+@pytest.mark.cluster("the producer of the guide")
+def test_the_producer_survives_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node dies in the middle of the rows, and returns only after two calls have given up."""
+    (block,) = [block for block in EXAMPLES if block.name == "docs/publishing.md:Outages"]
+    with Cluster(1) as cluster:
+        (node,) = cluster.nodes
+        failures: list[Exception] = []
+        kill_at = [40_000]  # This exceeds the buffer, so some rows are stored by then.
+
+        def numbers(count: int) -> Iterator[int]:
+            for number in range(count):
+                if number in kill_at:
+                    kill_at.clear()
+                    node.kill()
+                yield number
+
+        def on_warning(text: str, error: Exception) -> None:
+            if not node.running:
+                failures.append(error)
+                if len(failures) == 2:
+                    node.restart()
+
+        monkeypatch.setattr(logging, "warning", on_warning)
+        exec(block.text.replace('"queue.db"', f"{cluster.url!r}, timeout=2"), {"range": numbers})
+        assert len(failures) == 2
+        with rqfast.connect(cluster.url) as queue:
+            for group in range(100):
+                orders = [message.event["order"] for message in queue.peek(f"customer-{group}", limit=2000)]
+                assert orders == list(range(group, 50_000, 100))
