@@ -1,4 +1,14 @@
-"""`python -m tests.soak`: runs a soak while it causes faults, then checks with `rqfast verify` that the nodes agree."""
+r"""`python -m tests.soak`: runs a soak while it causes faults, then checks with `rqfast verify` that the nodes agree.
+
+Its proxies lose, delay and corrupt data. `--rtt`, `--jitter` and their forms for nodes delay all traffic for the whole
+run, and default to 0. The delay does not limit the throughput. The bytes of a connection keep their order, but one
+connection can overtake another.
+
+With a delay, each call takes longer, so require fewer messages. A short run also has fewer faults of each kind:
+
+    python -m tests.soak --minutes 10 --every 15 --each 2 --rtt 40 --jitter 20 --node-rtt 10 --node-jitter 10 \
+        -- --need-messages 50000
+"""
 
 from __future__ import annotations
 

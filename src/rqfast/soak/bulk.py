@@ -2,6 +2,14 @@
 
 A process has two connections, one of them with a short timeout. Four producers share each connection, as threads or as
 tasks. Each producer has its own groups, and publishes in rounds. `bulk_rules.py` checks their calls.
+
+- Two call `publish_soon` and then `flush`. After an error, they flush and continue with new messages.
+- One calls `publish_many` with a generator and dedup ids. It continues at `error.index` with the same ids.
+- One calls `publish_many(resume=)` with a growing input and no dedup ids. It repeats the call, also after a kill.
+
+Blocking and async processes alternate. The short timeout is shorter than most outages. While the backlog is full, the
+producers only slow down, so that each outage hits them. Each has one group for each 100 of `--groups`, and at least
+two.
 """
 
 from __future__ import annotations

@@ -23,7 +23,8 @@ The bulk producers have four more (bulk_rules.py):
     resume      an import stores each row once and in order
 
 A run counts as one lease of its group. The rows that handlers commit with their acks are checked by the rules lost,
-twice, again and order (effects.py).
+twice, again and order (effects.py). The rules apply to each message of a run. One that goes back because an earlier one
+does must not use an attempt. After a crash, those that were not acknowledged come again.
 
 The checker never guesses. A call with an unknown result may have been applied or not. Two concurrent calls may have
 been applied in either order.

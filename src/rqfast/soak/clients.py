@@ -1,4 +1,18 @@
-"""The processes of a run: a publisher, a worker with a plain loop, and a subscriber with a `Worker`."""
+"""The processes of a run: a publisher, a worker with a plain loop, and a subscriber with a `Worker`.
+
+Publishers send messages with and without batches, delays and dedup ids. Every second one has `compress=True`. They fork
+children that publish on the inherited queue.
+
+Workers acknowledge, unclaim, retry, defer, extend, dead-letter and redrive messages, sometimes after the lease has
+ended. Some of their claims take runs. The constants below have the shares.
+
+Subscribers fork while their handlers run. Four of them cover all kinds:
+
+    2, 8 and so on    have `batch=` and `run=`. Most calls return one `Ack(with_statements=..)`. Others return an
+                      outcome for each message, or raise until one message is alone in a call.
+    4, 10 and so on   have `run=` alone. Some of their acks have a statement.
+    the others        take single messages.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""The table of effects. Handlers of runs add a row for each message, in the transaction of its ack."""
+"""The table of effects. Handlers of runs add a row for each message, in the transaction of its ack.
+
+Four rules of the checker also apply to these rows:
+
+    lost   a message that was acknowledged with a statement has its row
+    twice  a message has at most one row
+    again  a message is not delivered again after its row was committed
+    order  the rows of a group are in the order in which their messages were claimed
+"""
 
 from __future__ import annotations
 

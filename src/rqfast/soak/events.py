@@ -1,4 +1,7 @@
-"""Makes the large events of publishers, and finds out whether this Python can compress them."""
+"""Makes the large events of publishers, and finds out whether this Python can compress them.
+
+Without zstd, the same events are published uncompressed. The rule `changed` compares events by their checksums.
+"""
 
 from __future__ import annotations
 

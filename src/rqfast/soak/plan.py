@@ -1,4 +1,7 @@
-"""What a run does."""
+"""What a run does.
+
+The groups are `g0`, `g1` and so on. The constants below give some of them limits, and choose the prefixes of claims.
+"""
 
 from __future__ import annotations
 

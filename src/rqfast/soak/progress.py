@@ -2,6 +2,8 @@
 
 A turn is a lease or a run for a claim that could have taken the waiting group instead. If that group has a limit, only
 leases under the same limit are turns, because only they prove that a place was free. No turns pass during an outage.
+
+A failed claim may have taken the group and returned it, so the count starts again when its leases would have ended.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Runs a soak or the demo: several processes use a new queue, some are killed, and the history is checked."""
+"""Runs a soak or the demo: several processes use a new queue, some are killed, and the history is checked.
+
+The first process that a soak kills is a worker that holds leases.
+"""
 
 from __future__ import annotations
 
