@@ -13,7 +13,6 @@ NAMED = re.compile(r"`(\w+/test_\w+\.py)::(\w*)`")
 SECTIONS = {
     "Guarantees": ("docs/guarantees.md", "## The rules", 56),
     "Sizes and timeouts": ("docs/limits.md", "## Sizes", 30),
-    "Security": ("SECURITY.md", "## What is tested", 14),
 }
 TOLD = [*(page for page in ("CONTRIBUTING.md", "SECURITY.md") if (ROOT / page).is_file()), *pages()]
 
@@ -33,6 +32,15 @@ def test_each_promise_has_its_tests(section: str) -> None:
     assert [promise for promise in promises if not promise.startswith(tuple(proofs))] == []
     assert [words for words in proofs if not any(promise.startswith(words) for promise in promises)] == []
     assert [words for words, tests in proofs.items() if "::test_" not in tests] == []
+    assert len(NAMED.findall(table)) == table.count("::")
+
+
+def test_each_protection_has_its_tests() -> None:
+    promises = entries(read("SECURITY.md").partition("## What rqfast protects you from\n")[2].partition("\n## ")[0])
+    table = read("docs/proofs.md").partition("## Security\n")[2].partition("\n## ")[0]
+    assert promises and len(entries(table)) >= 20
+    assert {promise.partition(":")[0].strip("*") for promise in promises} == set(re.findall(r"\*\*(.+?)\*\*", table))
+    assert [row for row in entries(table) if "::test_" not in row] == []
     assert len(NAMED.findall(table)) == table.count("::")
 
 
