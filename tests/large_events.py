@@ -1,4 +1,4 @@
-"""Large events, and their stored forms as docs/publishing.md describes them."""
+"""Large events, and their stored forms as docs/reference/producers.md describes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-# Compressed events. docs/publishing.md describes their format, "zstd:SIZE:BASE64". No JSON text begins like that.
+# Compressed events. Their format is "zstd:SIZE:BASE64" (docs/reference/producers.md). No JSON text begins like that.
 
 from binascii import a2b_base64, b2a_base64
 from importlib import import_module

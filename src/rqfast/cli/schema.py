@@ -26,7 +26,7 @@ schema = typer.Typer(name="schema", help="Show, check or upgrade the tables of a
 def show_schema(url: Url = None, queue: Queue = None, json: Json = False) -> None:
     """Show the queues of a database, the version of their tables, and whether old workers can use the default queue.
 
-    Old workers are those of harel and its plain transport. Use --queue prefix:harel for the tables of harel.
+    Old workers are those of harel and the pure-Python transport. Use --queue prefix:harel for harel's tables.
     """
     where = resolve_database(url)
     found = asyncio.run(read_schema(where, queue))
@@ -79,7 +79,7 @@ def check_tables(url: Url = None, queue: OneQueue = None, json: Json = False) ->
 def upgrade_schema(url: Url = None, json: Json = False) -> None:
     """Upgrade the tables of all queues that an older rqfast has created.
 
-    The tables of harel's plain transport become the default queue. Old workers can continue to use them.
+    The tables of the pure-Python transport become the default queue. Old workers can continue to use them.
 
     This also happens when a program opens a queue. It is safe to run the command again.
     """
@@ -96,7 +96,7 @@ def upgrade_schema(url: Url = None, json: Json = False) -> None:
 
 @schema.command("finish")
 def finish_schema(url: Url = None, queue: Queue = None, json: Json = False) -> None:
-    """Finish the migration from harel or its plain transport, after you have stopped the last old worker.
+    """Finish the migration from harel or the pure-Python transport, after you have stopped the last old worker.
 
     This removes the triggers that let old workers use the queue safely. It cannot be undone. It is safe to run the
     command again.
