@@ -26,6 +26,7 @@ SECTIONS = {
         "web": "serve a web page that shows a queue",
         "history": "show handled messages, and set how long they are kept",
         "workers": "list the processes that run a worker",
+        "subscriptions": "list the subscriptions and what waits for them",
         "queues": "list the queues of a database, or drop one",
     },
     "Operate": {

@@ -9,10 +9,11 @@ import typer
 
 from ..old_forms import current_state
 from ..transport.admin import STATES
-from .common.console import print_list
+from .common.console import print_list, print_text
 from .common.database import open_queue
 from .common.group_table import COLUMNS
 from .common.options import Json, Limit, Prefix, Queue, Url
+from .common.pauses import describe_pauses
 
 Order: TypeAlias = Literal["oldest", "depth", "attempts"]
 
@@ -45,5 +46,8 @@ def groups(
     """
     with open_queue(url, queue) as transport:
         found = transport.groups(state=state, order=order, limit=limit, prefix=prefix or None)
+        pauses = [] if json else describe_pauses(transport, None if state == "paused" else found)
     empty = f"No {f'{state} ' if state else ''}groups{' with this prefix' if prefix else ''}."
     print_list(json, found, asdict, COLUMNS, empty=empty, limit=limit)
+    for line in pauses:
+        print_text(line)

@@ -6,7 +6,7 @@ from dataclasses import asdict
 
 from ..observe.metrics import count_by_state
 from ..text import age, count
-from .common.console import json_line, print_facts
+from .common.console import json_line, print_facts, print_text
 from .common.options import Json, Queue, Url
 from .common.queue_stats import read_stats
 
@@ -18,7 +18,8 @@ def stats(url: Url = None, queue: Queue = None, json: Json = False) -> None:
     now, so at most one per group. "waiting" counts messages behind another message of their group, and those in paused
     groups.
     """
-    found = read_stats(url, queue)
+    pauses: list[str] = []
+    found = read_stats(url, queue, pauses=None if json else pauses)
     if json:
         json_line(asdict(found))
         return
@@ -35,7 +36,11 @@ def stats(url: Url = None, queue: Queue = None, json: Json = False) -> None:
         "workers": f"{found.workers:,}" if found.workers else "no worker serves this queue",
         "history": "off" if found.history_seconds is None else f"kept for {age(found.history_seconds)}",
     }
+    if pauses:
+        rows["paused"] += f", {count(len(pauses), 'subscription')}"
     print_facts(rows)
+    for line in pauses:
+        print_text(line)
 
 
 def _with_age(number: int, seconds: float | None) -> str:

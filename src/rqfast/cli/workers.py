@@ -10,6 +10,7 @@ from ..transport.operator_api import OperatorApi, Unserved
 from .common.console import Column, print_list, print_text
 from .common.database import open_queue
 from .common.options import Json, Queue, Url
+from .common.pauses import describe_pauses
 
 COLUMNS = (
     Column("worker", lambda worker: worker.worker_id, narrow="middle"),
@@ -41,7 +42,10 @@ def workers(url: Url = None, queue: Queue = None, json: Json = False) -> None:
     with open_queue(url, queue) as transport:
         found = transport.workers()
         unserved = Unserved() if json else OperatorApi(transport).unserved()
+        pauses = [] if json else describe_pauses(transport)
     print_list(json, found, asdict, COLUMNS, empty="No worker serves this queue.", limit=len(found) + 1)
     if unserved.count:
         names = ", ".join(map(repr, unserved.examples)) + (", …" if unserved.count > len(unserved.examples) else "")
         print_text(f"No live subscription matches {count(unserved.count, 'ready group')}: {names}")
+    for line in pauses:
+        print_text(line)

@@ -18,6 +18,7 @@ from .. import old_forms, validation
 from ..errors import ConfigError, RqfastError
 from ..messages import Stats
 from ..redaction import redact_options, redact_url
+from ..transport.backlogs import SubscriptionStats, count_backlogs
 from ..transport.connect import connect
 from ..transport.sync import Transport
 from .metrics import count_by_state
@@ -33,10 +34,11 @@ class TimedStats(NamedTuple):
 
     stats: Stats
     seconds: float
+    subscriptions: Sequence[SubscriptionStats] = ()
 
 
 class QueueCollector(Collector):
-    """Reads `Transport.stats` at each scrape. One process per queue is enough.
+    """Reads `Transport.stats` and the subscriptions at each scrape. One process per queue is enough.
 
     If the queue does not answer in time, `rqfast_up` is 0 and its other metrics are missing. The scrape does not fail.
     If it answers late, the next scrape shows that answer unless a newer one comes in time.
@@ -143,7 +145,8 @@ class _StatsReader:
                 # The collector was closed while the transport was opened.
                 self.close()
                 raise RqfastError("the collector is closed")
-            reading.set_result(TimedStats(self._transport.stats(), time.monotonic() - start))
+            stats, subscriptions = self._transport.stats(), count_backlogs(self._transport)
+            reading.set_result(TimedStats(stats, time.monotonic() - start, subscriptions))
         except Exception as error:
             reading.set_exception(error)
 
@@ -209,4 +212,23 @@ def _families(readings: Sequence[tuple[str, TimedStats | None]]) -> list[Metric]
             messages.add_metric([queue, state], count)
         for name, family in gauges.items():
             family.add_metric([queue], float(getattr(reading.stats, name) or 0))
-    return [up, seconds, messages, *gauges.values()]
+    return [up, seconds, messages, *gauges.values(), *_subscription_families(readings)]
+
+
+def _subscription_families(readings: Sequence[tuple[str, TimedStats | None]]) -> list[Metric]:
+    gauge = partial(GaugeMetricFamily, labels=["queue", "subscription"])
+    always = {
+        "workers": gauge("rqfast_subscription_workers", "Live workers that have the subscription."),
+        "paused": gauge("rqfast_subscription_paused", "Whether the subscription is paused."),
+    }
+    gauges = always | {
+        "groups": gauge("rqfast_subscription_groups", "Groups of the subscription that have messages or are paused."),
+        "backlog": gauge("rqfast_subscription_backlog", "Messages in the groups of the subscription."),
+        "oldest_age": gauge("rqfast_subscription_oldest_age_seconds", "The age of its oldest message. 0 without one."),
+        "dead": gauge("rqfast_subscription_dead_letters", "Dead letters of the groups of the subscription."),
+    }
+    for queue, reading in readings:
+        for one in reading.subscriptions if reading else ():
+            for name, family in (always if one.backlog is None else gauges).items():
+                family.add_metric([queue, one.name], float(getattr(one, name) or 0))
+    return list(gauges.values())

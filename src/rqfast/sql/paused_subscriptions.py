@@ -15,3 +15,8 @@ def pause(name: str) -> list[str]:
 def resume(name: str) -> list[str]:
     """Undo `pause`."""
     return ["DELETE FROM rqfast_paused WHERE subscription=?", name]
+
+
+def change_pause(name: str, is_paused: bool) -> list[list[str]]:
+    """Return the transaction with which workers, commands and the page pause or resume `name`."""
+    return [[PAUSES_TABLE], pause(name) if is_paused else resume(name)]

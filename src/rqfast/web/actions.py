@@ -5,9 +5,11 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from ..text import count, describe_for_log, escape_control_characters
+from ..transport.subscriptions import set_paused
 from ..transport.sync import Transport
 from . import targets
 from .targets import Filter, Targets
@@ -112,6 +114,12 @@ ACTIONS = {
     "pause_schedule": Action("Pause", "Paused {}", "schedule", targets.schedule, _each(Transport.pause_schedule)),
     "resume_schedule": Action("Resume", "Resumed {}", "schedule", targets.schedule, _each(Transport.resume_schedule)),
     "run_schedule": Action("Run", "Published a run of {}", "schedule", targets.schedule, _each(Transport.run_schedule)),
+    "pause_subscription": Action(
+        "Pause", "Paused {}", "subscription", targets.subscription, _each(partial(set_paused, is_paused=True))
+    ),
+    "resume_subscription": Action(
+        "Resume", "Resumed {}", "subscription", targets.subscription, _each(partial(set_paused, is_paused=False))
+    ),
     "limit": Action("Set", "Set {}", "limit", targets.new_limit, _each(_limit)),
     "remove_limit": Action("Remove", "Removed {}", "limit", targets.old_limit, _each(_limit)),
 }

@@ -71,7 +71,8 @@ def app(
         allow: A function that decides who may do what. It gets the request and a permission, and returns the name of
             the user, or None to refuse. The permissions are "view", "payload" and the names of the actions: "pause",
             "resume", "release", "purge", "delete", "dead_letter", "redrive", "drop", "pause_schedule",
-            "resume_schedule", "run_schedule", "limit" and "remove_limit". It can be async.
+            "resume_schedule", "run_schedule", "pause_subscription", "resume_subscription", "limit" and
+            "remove_limit". It can be async.
         hosts: The host names under which browsers reach the page. By default, your project must check them.
         all_queues: Let users switch to the other queues of the database. `write`, `payload` and `allow` then apply to
             all of them. By default, the page shows only `queue`.

@@ -10,6 +10,7 @@ from typing import Any
 
 from ..messages import GroupInfo, WorkerInfo
 from ..transport.operator_api import OperatorApi
+from ..transport.subscriptions import paused_for, read_subscriptions
 from ..transport.sync import Transport
 
 # The end of a sentence in `WorkerInfo.overdue`. Workers report the group only there, as a Python literal.
@@ -26,12 +27,14 @@ class ExplainedGroup:
         is_paused: Whether the group itself is paused. Its state also says so if only the queue is.
         is_unserved: Whether it is ready, but no live subscription matches it.
         overdue: What its worker reports about a handler that is past its timeout, or "".
+        paused_subscriptions: The names of the paused subscriptions that serve it.
     """
 
     info: GroupInfo
     is_paused: bool
     is_unserved: bool
     overdue: str
+    paused_subscriptions: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,9 +57,16 @@ def explain(transport: Transport[Any], groups: Sequence[GroupInfo], most: int) -
     names = [group.group_id for group in groups[:most]]
     paused, unserved = api.paused_among(names), api.unserved(among=names, limit=most).examples
     overdue = {(worker_id, name): text for worker_id, name, text in _overdue(workers)}
+    subscriptions = read_subscriptions(transport) if names else []
     explained = [
         # A handler blocks its group only while its worker holds the message.
-        ExplainedGroup(group, name in paused, name in unserved, overdue.get((group.worker_id or "", name), ""))
+        ExplainedGroup(
+            group,
+            name in paused,
+            name in unserved,
+            overdue.get((group.worker_id or "", name), ""),
+            paused_for(subscriptions, group),
+        )
         for name, group in zip(names, groups, strict=False)
     ]
     return GroupList(explained, len(groups) > most, api.settings().is_paused, bool(workers))

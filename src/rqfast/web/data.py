@@ -14,7 +14,9 @@ from ..error_kinds import ErrorKind, group_by_error
 from ..errors import InvalidMessage
 from ..messages import DeadLetter, FoundMessage, Limit, ScheduleInfo, Stats, StoredMessage, WorkerInfo
 from ..observe.metrics import count_by_state
+from ..transport.backlogs import SubscriptionStats, count_backlogs
 from ..transport.operator_api import MAX_EXAMPLES, OperatorApi, Unserved
+from ..transport.subscriptions import KnownSubscription, read_subscriptions
 from ..transport.sync import Transport
 from .causes import GroupList, explain, find_blockers
 from .connection import Connection
@@ -64,6 +66,7 @@ class Overview:
     unserved: Unserved
     workers: Sequence[WorkerInfo]
     blockers: GroupList
+    subscriptions: Sequence[SubscriptionStats]
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +147,7 @@ class QueueData:
             unserved=replace(unserved, examples=unserved.examples[:MAX_EXAMPLES]),
             workers=workers,
             blockers=find_blockers(self.transport, workers, unserved.examples, MAX_BLOCKERS),
+            subscriptions=count_backlogs(self.transport),
         )
 
     def _tiles(self, stats: Stats) -> dict[str, int]:
@@ -203,8 +207,8 @@ class QueueData:
         return self.transport.limits()
 
     @_shared
-    def workers(self) -> tuple[list[WorkerInfo], Unserved]:
-        return self.transport.workers(), self._api.unserved()
+    def workers(self) -> tuple[list[WorkerInfo], Unserved, list[KnownSubscription]]:
+        return self.transport.workers(), self._api.unserved(), read_subscriptions(self.transport)
 
     @_shared
     def error_kinds(self, prefix: str | None) -> list[ErrorKind]:

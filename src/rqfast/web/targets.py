@@ -17,6 +17,7 @@ from ..messages import GroupInfo
 from ..text import count, escape_control_characters
 from ..transport.admin import SORTS_LAST
 from ..transport.operator_api import OperatorApi
+from ..transport.subscriptions import read_subscriptions
 from ..transport.sync import Transport
 from ..units import parse_rate
 from .data import state_filter
@@ -57,6 +58,7 @@ class Filter:
     counted: str | None = None
     up_to: int | None = None
     died_by: float | None = None
+    subscription: str | None = None
 
     @classmethod
     def of(cls, form: Mapping[str, str]) -> Filter:
@@ -76,6 +78,7 @@ class Filter:
             counted=form.get("counted"),
             up_to=_integer(form.get("up_to")),
             died_by=_time(form.get("died_by")),
+            subscription=form.get("subscription"),
         )
 
     def __str__(self) -> str:
@@ -83,7 +86,7 @@ class Filter:
             return "the queue"
         parts = {
             "message": self.seq, "group": self.group, "prefix": self.prefix, "state": self.state, "error": self.kind,
-            "schedule": self.schedule, "running": self.running, "rate": self.rate,
+            "schedule": self.schedule, "subscription": self.subscription, "running": self.running, "rate": self.rate,
             "selected": None if self.selected is None else ", ".join(map(str, self.selected)) or "none",
         }  # fmt: skip
         given = [f"{name} {value}" for name, value in parts.items() if value is not None]
@@ -208,6 +211,12 @@ def letters(transport: Transport[Any], wanted: Filter) -> Targets:
 def schedule(transport: Transport[Any], wanted: Filter) -> Targets:
     """Find the name of one schedule."""
     return Targets([], 0) if wanted.schedule is None else Targets([wanted.schedule], 1)
+
+
+def subscription(transport: Transport[Any], wanted: Filter) -> Targets:
+    """Find the name of one subscription. The page of one queue cannot change those that only other queues have."""
+    found = [one.name for one in read_subscriptions(transport) if one.name == wanted.subscription]
+    return Targets(found, len(found), note="This applies to every subscription of this name in the database.")
 
 
 def old_limit(transport: Transport[Any], wanted: Filter) -> Targets:

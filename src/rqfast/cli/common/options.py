@@ -49,6 +49,10 @@ GroupOrAll: TypeAlias = Annotated[
 Prefix: TypeAlias = Annotated[
     str | None, typer.Option("--prefix", help="Only groups whose names begin with this text.", metavar="TEXT")
 ]
+SubscriptionName: TypeAlias = Annotated[
+    str | None,
+    typer.Option(help="A subscription instead of a group. It applies to all queues of the database.", metavar="NAME"),
+]
 MessageId: TypeAlias = Annotated[int, typer.Argument(help="Id of the message.", metavar="ID", show_default=False)]
 
 

@@ -14,6 +14,7 @@ from ...messages import Stats
 from ...sql import Statements
 from ...sql.names import check_queue
 from .database import CONNECT_RETRIES, open_queue, resolve_database
+from .pauses import describe_pauses
 
 # How long counting may take, in seconds.
 TIMEOUT = 60.0
@@ -23,8 +24,13 @@ _COUNTS = (
 )  # fmt: skip
 
 
-def read_stats(url: str | None, queue: str | None, versions: dict[str, int] | None = None) -> Stats:
-    """Return the statistics of the queue that `open_queue` would open. Pass `versions` if they are known."""
+def read_stats(
+    url: str | None, queue: str | None, versions: dict[str, int] | None = None, *, pauses: list[str] | None = None
+) -> Stats:
+    """Return the statistics of the queue that `open_queue` would open. Pass `versions` if they are known.
+
+    `pauses` gets a line for each paused subscription.
+    """
     where, name = resolve_database(url), check_queue(queue or None) or ""
     if versions is None:
         versions = {}
@@ -35,6 +41,8 @@ def read_stats(url: str | None, queue: str | None, versions: dict[str, int] | No
     if versions.get(name) in (1, 2, 3):
         return asyncio.run(with_admin_connection(where, partial(_count, name, versions[name]), TIMEOUT))
     with open_queue(url, queue) as transport:
+        if pauses is not None:
+            pauses += describe_pauses(transport)
         return transport.stats()
 
 

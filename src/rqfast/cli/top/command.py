@@ -172,7 +172,7 @@ class _Screen:
         target = "the whole queue" if group is None else f"group {escape_control_characters(group)}"
         actions: dict[str, tuple[str, Callable[[], str]]] = {
             "p": (f"Pause {target}?", lambda: _pause(transport, group, target)),
-            "r": (f"Resume {target}?", lambda: resume_target(transport, group, target)),
+            "r": (f"Resume {target}?", lambda: resume_target(transport, group, target).replace("\n", " ")),
             "d": (f"Redrive the dead letters of {target}?", lambda: redriven(transport.redrive(group))),
         }
         if group is not None:

@@ -12,6 +12,7 @@ from typing import Any
 
 from ...errors import RqfastError, Unavailable
 from ...messages import GroupInfo, Stats
+from ...transport.subscriptions import read_subscriptions
 from ...transport.sync import Transport
 from ...verify.cluster import ClusterState, read_cluster
 from ...verify.report import NodeState
@@ -42,6 +43,7 @@ class Snapshot:
         nodes_error: Why the nodes are unknown, or "".
         hub: The state of the hub that RQFAST_HUB names, or "".
         history: How many messages per second were published, and how many left the queue. The newest pair is the last.
+        paused_subscriptions: Their names.
     """
 
     every: float = 1.0
@@ -54,6 +56,7 @@ class Snapshot:
     nodes_error: str = ""
     hub: str = ""
     history: tuple[tuple[float, float], ...] = ()
+    paused_subscriptions: Sequence[str] = ()
 
     def is_old(self, now: float) -> bool:
         """Return True if an update is overdue."""
@@ -120,6 +123,7 @@ class TopPoller:
         try:
             stats = self._transport.stats()
             groups = self._transport.groups(order=self.order, limit=MAX_GROUPS)
+            paused = [one.name for one in read_subscriptions(self._transport) if one.paused]
             # Waiting for the nodes, which comes next, does not load the database.
             load = self.now() - start
             cluster = self._read_cluster()
@@ -149,6 +153,7 @@ class TopPoller:
             nodes_error=cluster.error,
             hub=hub_state(),
             history=history,
+            paused_subscriptions=paused,
         )
 
     def _read_cluster(self) -> ClusterState:

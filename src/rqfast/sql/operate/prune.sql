@@ -42,8 +42,8 @@ DELETE FROM {crashed} INDEXED BY {c_at} WHERE at<{look_at}-2592000
 {look_at}-86400
 
 -- name: prune_workers
--- Delete workers that ended without a word a day ago. selections_drop follows.
-DELETE FROM {workers} WHERE seen_at<{day_ago}
+-- Delete workers that ended without a word a day ago, and copies of reports after a week. selections_drop follows.
+DELETE FROM {workers} WHERE seen_at<iif({is_copy(id)},{week_ago},{day_ago})
 
 -- name: prune_ended
 -- Continue the removal of a limit. The timers of older clients do not know it.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import logging
 import math
 from collections.abc import Callable, Iterable
@@ -26,7 +27,7 @@ CHECK_INTERVAL = 1.0
 
 
 class Heartbeat:
-    """Writes one row for the worker, once a minute.
+    """Writes one row for the worker, once a minute, and a copy that outlasts it (sql/operate/subscriptions.sql).
 
     Args:
         describe: returns what to report, the last fields of `WorkerInfo`.
@@ -45,11 +46,14 @@ class Heartbeat:
         self._describe = describe
         self._overdue = overdue
         self._task: asyncio.Task[None] | None = None
+        self._copy: list[list[str]] = []
 
     def start(self, subscriptions: Iterable[Subscription]) -> None:
         of_queue = [one for one in subscriptions if one.address is None]
         filters = [(one.selection.groups, one.selection.prefix, one.min_priority) for one in of_queue]
         selections = self._statement("selections_save", orjson.dumps(filters).decode())
+        digest = hashlib.sha256(orjson.dumps([self._describe()["serves"], filters])).hexdigest()[:16]
+        self._copy = [self._statement(name, digest) for name in ("worker_copy", "selections_copy")]
         self._task = asyncio.create_task(self._run(selections), name="rqfast: heartbeat")
 
     async def stop(self, timeout: float) -> None:
@@ -58,9 +62,10 @@ class Heartbeat:
             return
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
+        leave = [self._statement("worker_left"), [self._api.statements.operate["selections_drop"]]]
         try:
             async with asyncio.timeout(timeout):
-                await self._api.run([self._statement("worker_left"), [self._api.statements.operate["selections_drop"]]])
+                await self._api.run([*self._copy, *leave])
         except (RqfastError, TimeoutError) as error:
             log.debug("could not report the end of worker %r: %s", self._worker_id, error)
 
@@ -68,8 +73,9 @@ class Heartbeat:
         while True:
             about, overdue = self._describe(), self._overdue()
             about["serves"] += [OVERDUE + text for text in overdue]
+            seen = self._statement("worker_seen", orjson.dumps(about).decode())
             try:
-                await self._api.run([self._statement("worker_seen", orjson.dumps(about).decode()), selections])
+                await self._api.run([seen, selections, *self._copy])
             except RqfastError as error:
                 log.debug("could not report that worker %r is alive: %s", self._worker_id, error)
             for _ in range(math.ceil(INTERVAL / CHECK_INTERVAL)):

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ...errors import RqfastError
-from ...sql.paused_subscriptions import PAUSED, PAUSES_TABLE, PAUSES_TABLE_EXISTS, pause, resume
+from ...sql.paused_subscriptions import PAUSED, PAUSES_TABLE_EXISTS, change_pause
 from ...transport.aio import AsyncTransport
 from ...transport.user_sql import Database
 from ..consumer import Consumer
@@ -64,7 +64,7 @@ class Pauses:
 
     async def change(self, method: str, name: str) -> None:
         """Call `pause` or `resume` of a subscription, in this process at once and in others within a second."""
-        await self._api.run([[PAUSES_TABLE], pause(name) if method == "pause" else resume(name)])
+        await self._api.run(change_pause(name, method == "pause"))
         self._changes += 1
         for consumer in self._consumers:
             if consumer.name == name:

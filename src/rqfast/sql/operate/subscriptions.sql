@@ -1,0 +1,90 @@
+-- Which subscriptions a queue has, and what waits for them.
+--
+-- A worker also stores a copy of its report, so that its subscriptions stay known after its end. Workers with the same
+-- subscriptions share one copy. It looks like a worker that has fallen silent, so no release lists it as alive.
+
+-- fragment: COPY
+-- The beginning of the id of a copy.
+'rqfast:copy:'
+
+-- fragment: BACKDATED
+-- A copy seems this many seconds older than it is.
+300
+
+-- fragment: is_copy
+(instr({x},{COPY})=1)
+
+-- fragment: week_ago
+{look_at}-604800
+
+-- row: copied
+id, digest
+
+-- name: worker_copy
+-- short: worker=j
+INSERT OR REPLACE INTO {workers}(id,started_at,seen_at,about)
+SELECT {COPY}||(worker->>{copied.digest}),started_at,{t}-{BACKDATED},about
+FROM (SELECT ? AS worker) CROSS JOIN {workers} WHERE id=worker->>{copied.id}
+
+-- name: selections_copy
+-- short: worker=j
+INSERT OR REPLACE INTO {selections}(id,seen_at,filters)
+SELECT {COPY}||(worker->>{copied.digest}),{t}-{BACKDATED},filters
+FROM (SELECT ? AS worker) CROSS JOIN {selections} WHERE id=worker->>{copied.id}
+
+-- name: stats_reports
+-- parameters: now
+-- Each different report, with its number of live workers, its last start and its last time.
+SELECT w.about->>'serves',s.filters,sum({alive}),max(w.started_at),max(w.seen_at+{BACKDATED}*{is_copy(w.id)})
+FROM {workers} w LEFT JOIN {selections} s ON s.id=w.id AND s.seen_at=w.seen_at
+WHERE w.seen_at>={week_ago}
+GROUP BY 1,2
+
+-- fragment: with_parts
+-- parameters: now, selections
+WITH parts(position,low,high,least) AS MATERIALIZED (
+    SELECT key,value->>{selection.first},value->>{selection.end},value->>{selection.min_priority}
+    FROM json_each(:selections)
+)
+
+-- fragment: in_part
+{x}.group_id>=low AND {x}.group_id<high
+
+-- fragment: backlog
+-- The number of the messages k for which {x} is true, and the age of the oldest. Only that one is read from the table.
+(
+    SELECT json_array(n,(SELECT max(0,{look_at}-published_at) FROM {messages} WHERE seq=oldest))
+    FROM (SELECT count(*) AS n,min(k.seq) AS oldest FROM {messages} k INDEXED BY {m_head} WHERE {x})
+)
+
+-- fragment: groups_in_part
+FROM {groups} g INDEXED BY {g_key} WHERE {in_part(g)}
+
+-- name: stats_parts
+-- parameters: now, selections
+-- For each range of names: its groups, its backlog and its dead letters.
+{with_parts}
+SELECT (SELECT count(*) {groups_in_part}),{backlog({in_part(k)})}
+    ,(SELECT count(*) FROM {dead} d INDEXED BY {x_group} WHERE {in_part(d)})
+FROM parts ORDER BY position
+
+-- fragment: MANY_GROUPS
+50000
+
+-- fragment: high_in_part
+-- The groups of a range that have its priority. The index lacks the priority, so a scan is faster for many groups.
+SELECT g.group_id FROM (SELECT 0 WHERE size<{MANY_GROUPS}) CROSS JOIN {groups} g INDEXED BY {g_key}
+WHERE {in_part(g)} AND g.priority>=least
+UNION ALL
+SELECT g.group_id FROM (SELECT 0 WHERE size>={MANY_GROUPS}) CROSS JOIN {groups} g NOT INDEXED
+WHERE g.priority>=least AND {in_part(g)}
+
+-- name: stats_parts_high
+-- parameters: now, selections
+-- The same for ranges with a min_priority. Their groups are looked up one by one, unless all have that priority.
+{with_parts},
+sized AS MATERIALIZED (SELECT *,(SELECT count(*) {groups_in_part}) AS size FROM parts),
+matched AS MATERIALIZED (SELECT *,(SELECT count(*) FROM ({high_in_part})) AS matches FROM sized)
+SELECT matches,iif(matches=size,{backlog({in_part(k)})},{backlog(k.group_id IN ({high_in_part}))})
+    ,(SELECT count(*) FROM {dead} d INDEXED BY {x_group} WHERE {in_part(d)} AND d.priority>=least)
+FROM matched ORDER BY position

@@ -1,0 +1,87 @@
+"""Counts what waits for each subscription."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain, pairwise
+from typing import Any, NamedTuple
+
+import orjson
+
+from ..group_filter import prefix_upper_bound
+from .subscriptions import KnownSubscription, Selection, read_subscriptions
+from .sync import Transport
+
+
+@dataclass(frozen=True, slots=True)
+class SubscriptionStats:
+    """The numbers of a subscription. Those of its messages are None if its groups are unknown or in a user table.
+
+    Attributes:
+        serves: Which groups it selects, for people.
+        workers: The number of its live workers.
+        groups: How many of its groups have messages or are paused.
+        backlog: The messages of these groups, in any state.
+        oldest_age: The seconds since the first of them was published.
+        dead: The dead letters of its groups.
+    """
+
+    name: str
+    serves: list[str]
+    workers: int
+    paused: bool
+    groups: int | None = None
+    backlog: int | None = None
+    oldest_age: float | None = None
+    dead: int | None = None
+
+
+class _Part(NamedTuple):
+    first: str
+    end: str
+    min_priority: int
+
+
+def count_backlogs(transport: Transport[Any], *, all_pauses: bool = False) -> list[SubscriptionStats]:
+    """Return the numbers of each subscription that `read_subscriptions` finds."""
+    found = [(one, list(_parts(one.selections))) for one in read_subscriptions(transport, all_pauses=all_pauses)]
+    distinct = sorted({part for _, parts in found for part in parts})
+    wanted = {
+        "stats_parts": [part for part in distinct if not part.min_priority],
+        "stats_parts_high": [part for part in distinct if part.min_priority],
+    }
+    admin = transport._admin
+    reads = [[name, admin._now(), orjson.dumps(parts, list).decode()] for name, parts in wanted.items() if parts]
+    results = transport._read(admin._query(list, *reads)) if reads else []
+    rows = dict(zip(chain(*wanted.values()), chain(*results), strict=True))
+    return [_add_up(one, [rows[part] for part in parts]) for one, parts in found]
+
+
+def _parts(selections: Sequence[Selection]) -> Iterator[_Part]:
+    """Yield ranges of names that cover the selections without overlap. Yield none if a selection is unknown."""
+    edges: list[tuple[str, int, int]] = []
+    for _, selected, least in selections:
+        if selected is None:
+            return
+        prefix = selected.prefix or ""
+        # No name contains a NUL, so none lies between a name and the end of its range.
+        named = [(name, name + "\x01") for name in selected.groups or ()]
+        for first, end in named or [(prefix, prefix_upper_bound(prefix))]:
+            edges += (first, least, 1), (end, least, -1)
+    open_ranges = Counter[int]()
+    for (first, least, change), (end, _, _) in pairwise(sorted(edges)):
+        open_ranges[least] += change
+        if first < end and open_ranges.total():
+            yield _Part(first, end, min(+open_ranges))
+
+
+def _add_up(known: KnownSubscription, rows: Sequence[list[Any]]) -> SubscriptionStats:
+    facts = known.name, list(dict.fromkeys(one.text for one in known.selections)), known.workers, known.paused
+    if not rows:
+        return SubscriptionStats(*facts)
+    groups, backlogs, dead = zip(*rows, strict=True)
+    messages, ages = zip(*map(orjson.loads, backlogs), strict=True)
+    oldest_age = max((float(age) for age in ages if age is not None), default=None)
+    return SubscriptionStats(*facts, sum(groups), sum(messages), oldest_age, sum(dead))

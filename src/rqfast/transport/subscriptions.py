@@ -1,0 +1,134 @@
+"""Finds the subscriptions of a queue in the reports of its workers, and pauses them."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+import orjson
+
+from .._core import Transaction, check_id
+from ..backends.base import Query, Rows
+from ..group_filter import GroupFilter
+from ..messages import GroupInfo
+from ..sql.paused_subscriptions import PAUSED, PAUSES_TABLE_EXISTS, change_pause
+from .sync import Transport
+
+_LITERAL = r"""(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")"""
+# An item of `WorkerInfo.serves`. Workers of all releases report the name of a subscription only there.
+_SERVED = re.compile(
+    rf"(?P<name>.+?) \((?P<text>(?:every group|groups (?P<prefix>{_LITERAL})\.\."
+    rf"|groups? (?P<groups>{_LITERAL}(?:, {_LITERAL})*)(?P<cut>, \.\.)?)(?P<table> of table .+)?)\)",
+    re.DOTALL,
+)
+# Workers that ended within this many seconds of each other have ended together.
+TOGETHER = 150.0
+
+
+class Selection(NamedTuple):
+    """What a subscription serves. `groups` is None for a user table, and if an old worker has named only some."""
+
+    text: str
+    groups: GroupFilter | None
+    min_priority: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class KnownSubscription:
+    """The subscriptions of one name in all workers.
+
+    Attributes:
+        selections: What its live workers serve, or else its last ones. Empty if only its pause is known.
+        workers: The number of its live workers.
+    """
+
+    name: str
+    selections: Sequence[Selection]
+    workers: int
+    paused: bool
+
+    def matches(self, group: GroupInfo) -> bool:
+        """Return whether it is known to serve this group."""
+        return any(
+            one.groups is not None and one.groups.includes(group.group_id) and group.priority >= one.min_priority
+            for one in self.selections
+        )
+
+
+class _Report(NamedTuple):
+    selection: Selection
+    workers: int
+    started_at: float
+    seen_at: float
+
+
+def read_subscriptions(transport: Transport[Any], *, all_pauses: bool = False) -> list[KnownSubscription]:
+    """Return the subscriptions of a queue in the order of their names.
+
+    A paused name that no worker of this queue has reported may belong to another queue. If the database has others,
+    it is only listed with `all_pauses`.
+    """
+    admin, paused = transport._admin, paused_names(transport)
+    reports = defaultdict[str, list[_Report]](list)
+    rows: Rows = transport._read(admin._query(lambda rows: rows[0], ["stats_reports", admin._now()]))
+    for serves, filters, *facts in rows:
+        for name, selection in _parse(serves, filters):
+            reports[name].append(_Report(selection, *facts))
+    names = set(reports)
+    if paused - names and (all_pauses or len(transport.queues()) == 1):
+        names |= paused
+    return [
+        KnownSubscription(name, _current(reports[name]), sum(one.workers for one in reports[name]), name in paused)
+        for name in sorted(names)
+    ]
+
+
+def _parse(serves: str | None, filters: str | None) -> Iterator[tuple[str, Selection]]:
+    """Yield the subscriptions of a report. `filters` has those of the queue in the same order, unless it is old."""
+    exact = iter(orjson.loads(filters or "[]"))
+    for found in filter(None, map(_SERVED.fullmatch, orjson.loads(serves or "[]"))):
+        selected, least = None, 0
+        if not found["table"] and (reported := next(exact, None)):
+            groups, prefix, least = reported
+            selected = GroupFilter(groups and tuple(groups), prefix)
+        elif not found["table"] and not found["cut"]:
+            groups = ast.literal_eval(f"({found['groups']},)") if found["groups"] else None
+            selected = GroupFilter(groups, ast.literal_eval(found["prefix"] or "None"))
+        yield found["name"], Selection(found["text"] + (f" from priority {least}" if least else ""), selected, least)
+
+
+def _current(reports: Sequence[_Report]) -> list[Selection]:
+    """Return what the live workers serve. Without any, return what those served that ran last, side by side."""
+    current = [one for one in reports if one.workers]
+    if reports and not current:
+        last = max(reports, key=lambda one: (one.seen_at, one.started_at))
+        since = max(last.started_at, last.seen_at - TOGETHER)
+        current = [one for one in reports if one is last or one.seen_at > since]
+    return sorted({one.selection for one in current}, key=lambda one: one.text)
+
+
+def paused_for(subscriptions: Iterable[KnownSubscription], group: GroupInfo) -> list[str]:
+    """Return the names of the paused subscriptions that serve a group."""
+    return [one.name for one in subscriptions if one.paused and one.matches(group)]
+
+
+def paused_names(transport: Transport[Any]) -> set[str]:
+    """Return the names of all paused subscriptions of the database."""
+
+    def read(statement: str) -> Rows:
+        return transport._read(Query(["paused_subscriptions"], [[statement]], lambda rows: rows[0]))
+
+    return {str(name) for (name,) in read(PAUSED)} if read(PAUSES_TABLE_EXISTS)[0][0] else set()
+
+
+def set_paused(transport: Transport[Any], name: str, is_paused: bool) -> bool:
+    """Pause or resume a subscription in all queues of the database. Return whether that is a change."""
+    was_paused = check_id(name, "subscription") in paused_names(transport)
+    _, statements, _ = transport._operations.additions((), change_pause(name, is_paused))
+    transaction = Transaction([], [], statements)
+    transport._run(transaction, transaction)
+    return was_paused != is_paused
