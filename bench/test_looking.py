@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ import pytest
 
 import rqfast
 from rqfast.testing import Clock
+from rqfast.transport.backlogs import count_backlogs
 
 from .harness.claims import MS, WARM, add_claims
 from .harness.launch import CURRENT, ROOT
@@ -137,3 +139,46 @@ def test_claim_next_to_tenants(server: Server, report: Report, sizes: Sizes) -> 
         add_claims(report, GROUP, server.name, title, "20 tenants", ours, theirs, goal=2)
 
     run()
+
+
+SUBSCRIPTIONS: dict[str, dict[str, Any]] = {
+    "billing": {"prefix": "billing/"},
+    "search": {"prefix": "search/"},
+    "some": {"groups": [f"billing/{n}" for n in range(0, 100, 2)]},
+    "urgent": {"min_priority": 3},
+    "all": {},
+}
+
+
+@pytest.mark.own_server
+@pytest.mark.parametrize("size", [0, 2], ids=["deep", "wide"])
+def test_subscriptions(server: Server, report: Report, sizes: Sizes, rounds: int, size: int) -> None:
+    messages, groups, clock = sizes.groups[2], sizes.groups[size], Clock()
+    worker = rqfast.Worker(server.url, queue="large", clock=clock)
+    for name, selection in SUBSCRIPTIONS.items():
+        worker.subscriber(name=name, **selection)(lambda event: None)
+    worker.run(burst=True)
+    times: list[float] = []
+    beside: list[float] = []
+    alone: list[float] = []
+    with rqfast.connect(server.url, queue="large", clock=clock) as queue, ThreadPoolExecutor(1) as pool:
+        queue.publish_many(
+            (f"{'search' if n % 2 else 'billing'}/{n % groups}", n, 0 if n % 100 else 3) for n in range(messages)
+        )
+        for _ in range(rounds):
+            milliseconds, backlogs = look(CURRENT, server, clock, "subscriptions")
+            assert (backlogs["all"], backlogs["search"], backlogs["urgent"]) == (messages, messages / 2, messages / 100)
+            times.append(milliseconds)
+            alone += [claim_a_mail(queue, clock) for _ in range(WARM + sizes.claims)][WARM:]
+            counting = pool.submit(count_backlogs, queue)
+            beside.append(claim_a_mail(queue, clock))
+            while not counting.done():
+                beside.append(claim_a_mail(queue, clock))
+            counting.result()
+    title = f"{len(SUBSCRIPTIONS)} subscriptions, {messages:,} messages in {groups:,} groups"
+    report.add(Row(GROUP, server.name, f"counting {title}", "", "ms", times, [], 1000, True))
+    add_claims(report, GROUP, server.name, f"a claim while counting {title}", "no count", beside, alone, goal=2)
+    longest = f"no count: {max(alone) * MS:.1f} ms"
+    report.add(
+        Row(GROUP, server.name, f"longest claim while counting {title}", longest, "ms", [max(beside) * MS], [], None)
+    )

@@ -1,6 +1,6 @@
 """Read the numbers of a queue once, with the rqfast on PYTHONPATH. Print the seconds and the figures as JSON.
 
-Usage: python -m bench.programs.looking URL QUEUE NOW stats|scrape
+Usage: python -m bench.programs.looking URL QUEUE NOW stats|scrape|subscriptions
 """
 
 from __future__ import annotations
@@ -24,12 +24,20 @@ def scrape(queue: rqfast.Transport[Any]) -> dict[str, float]:
     return {f"{one.name} {one.labels}": one.value for one in samples}
 
 
+def subscriptions(queue: rqfast.Transport[Any]) -> dict[str, int | None]:
+    from rqfast.transport.backlogs import count_backlogs  # Older commits lack it.
+
+    return {one.name: one.backlog for one in count_backlogs(queue)}
+
+
 def main(url: str, name: str, now: str, what: str) -> None:
     options: dict[str, Any] = {"timeout": TIMEOUT} if url.startswith("http") else {}
     with rqfast.connect(url, queue=name, clock=lambda: float(now), **options) as queue:
         queue.peek("none")
         start = time.perf_counter()
-        figures = scrape(queue) if what == "scrape" else asdict(queue.stats())
+        figures = (
+            asdict(queue.stats()) if what == "stats" else scrape(queue) if what == "scrape" else subscriptions(queue)
+        )
         print(json.dumps([time.perf_counter() - start, figures]))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -47,6 +48,8 @@ class _Part(NamedTuple):
 def count_backlogs(transport: Transport[Any], *, all_pauses: bool = False) -> list[SubscriptionStats]:
     """Return the numbers of each subscription that `read_subscriptions` finds."""
     found = [(one, list(_parts(one.selections))) for one in read_subscriptions(transport, all_pauses=all_pauses)]
+    edges = sorted({edge for _, parts in found for part in parts for edge in (part.first, part.end)})
+    found = [(one, [piece for part in parts for piece in _cut(part, edges)]) for one, parts in found]
     distinct = sorted({part for _, parts in found for part in parts})
     wanted = {
         "stats_parts": [part for part in distinct if not part.min_priority],
@@ -75,6 +78,14 @@ def _parts(selections: Sequence[Selection]) -> Iterator[_Part]:
         open_ranges[least] += change
         if first < end and open_ranges.total():
             yield _Part(first, end, min(+open_ranges))
+
+
+def _cut(part: _Part, edges: Sequence[str]) -> list[_Part]:
+    """Cut a range at the edges of all others, so that what subscriptions share is counted once."""
+    if part.min_priority:  # Each piece could need a scan of all groups.
+        return [part]
+    within = edges[bisect_left(edges, part.first) : bisect_left(edges, part.end) + 1]
+    return [_Part(first, end, 0) for first, end in pairwise(within)]
 
 
 def _add_up(known: KnownSubscription, rows: Sequence[list[Any]]) -> SubscriptionStats:
