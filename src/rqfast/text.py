@@ -11,6 +11,8 @@ MAX_LENGTH = 2000
 MAX_CAUSE = 300
 MAX_TRACEBACK = 8000
 MINUTE, HOUR, DAY = 60, 3600, 86400
+# A pattern for a character of the blocks that Unicode reserves for right-to-left scripts, with their digits.
+RIGHT_TO_LEFT = r"[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U0001e800-\U0001efff]"
 
 # The package whose frames are removed from a handler's traceback.
 WORKER_PACKAGE = __name__.rpartition(".")[0] + "."

@@ -17,7 +17,7 @@ def test_pause_and_resume(place: Place) -> None:
     with place.open() as transport:
         transport.publish(GROUP, 1)
         paused = call("pause", GROUP, *place.options).ok
-        ends_it = f"rqfast resume --queue {place.name} '{SHOWN}'"
+        ends_it = f"rqfast resume --queue {place.name} $'{SHOWN}'"
         assert paused.out == f"Paused group {SHOWN} of queue {place.name}. To resume: `{ends_it}`\n"
         assert transport.claim() is None
         assert call("pause", *place.options, "--json").ok.json == [{"paused": None, "queue": place.name}]

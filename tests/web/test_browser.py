@@ -18,6 +18,7 @@ import pytest
 
 import rqfast
 from tests.cluster import Cluster, free_port, wait_until
+from tests.reports import report
 from tests.web.incident import blocked, dead_letter, shop
 
 pytestmark = pytest.mark.slow
@@ -390,3 +391,66 @@ def test_without_a_leader_it_shows_the_nodes_and_the_last_numbers(show: Show) ->
             expect(nodes.filter(has_text=node.url)).to_have_count(1)
         first.restart(wait=False)
         expect(page.get_by_role("alert")).to_have_count(0, timeout=60_000)
+
+
+def test_pause_and_resume_a_subscription_without_a_worker(show: Show, queue: rqfast.Transport[Any], url: str) -> None:
+    report(url, queue, {"billing": {"prefix": "billing/"}, "w" * 200: {"group": "g" * 200}})
+    queue.publish_many(("billing/7", n) for n in range(600))
+    page = show("--write")
+    row = page.locator("#subscriptions tr", has_text="billing")
+    expect(row).to_contain_text("no worker")
+    expect(row.locator("[data-name=backlog]")).to_have_text("600")
+    row.get_by_role("button", name="Pause").click()
+    expect(page.get_by_text("Pause 1 subscription?")).to_be_visible()
+    page.get_by_role("button", name="Pause").click()
+    expect(page.get_by_text("The subscription billing is paused")).to_be_visible()
+    for width, height, _ in SIZES:
+        page.set_viewport_size({"width": width, "height": height})
+        assert page.evaluate("document.documentElement.scrollWidth") == width
+    page.goto("/group?name=billing/7")
+    page.get_by_role("button", name="Resume the subscription").click()
+    page.get_by_role("button", name="Resume", exact=True).click()
+    expect(page.get_by_text("Resumed 1 subscription")).to_be_visible()
+    expect(page.get_by_text("billing is paused")).to_have_count(0)
+
+
+# Returns the texts in which a character stands left of an earlier one on its line, except within a foreign word.
+OUT_OF_ORDER = """() => [...document.querySelectorAll("h1, h2, p, td, dd, li, pre")].filter(block => {
+  const nodes = document.createTreeWalker(block, NodeFilter.SHOW_TEXT), range = new Range();
+  let last = [];
+  while (nodes.nextNode()) for (const found of nodes.currentNode.data.matchAll(/[!-~]|[\\u05d0-\\u06ff]+/g)) {
+    range.setStart(nodes.currentNode, found.index);
+    range.setEnd(nodes.currentNode, found.index + 1);
+    const box = range.getBoundingClientRect();
+    if (Math.abs(box.y - last.y) < 5 && box.x < last.x) return true;
+    last = box;
+  }
+}).map(block => block.textContent)"""
+
+
+@pytest.mark.parametrize("name", ["a\u202ebc", "\u2069\u2029\u202e\u2067\u200f", "\u05d0\u05d1", "\u0628\u0661"])
+def test_a_name_cannot_turn_the_text_around_it(show: Show, queue: rqfast.Transport[Any], url: str, name: str) -> None:
+    report(url, queue, {name: {"groups": [name, "7", name * 2]}})
+    dead_letter(queue, [name], f"{name}: 5 of 7")
+    queue.publish(name, [name, 1], key=name)
+    assert queue.claim(name, 600, prefix=name)
+    queue.limit(name, 5)
+    page = show("--write", "--payload")
+
+    def check() -> None:
+        assert page.evaluate(OUT_OF_ORDER) == [], page.url
+        assert not re.search("[\u200f\u202a-\u202e\u2066-\u2069]", page.title() + page.inner_text("body"))
+
+    page.locator("#subscriptions").get_by_role("button", name="Pause").click()
+    expect(page.get_by_text("Pause 1 subscription?")).to_be_visible()
+    check()
+    page.get_by_role("button", name="Pause").click()
+    expect(page.get_by_text("Paused 1 subscription")).to_be_visible()
+    for path in ("/", "/groups", "/dead", "/limits", "/workers", f"/message?find={quote(name)}"):
+        page.goto(path)
+        check()
+    page.locator("dd a").first.click()
+    page.get_by_role("button", name="Pause").click()
+    expect(page.get_by_text("Paused 1 group")).to_be_visible()
+    check()
+    assert name in [group.group_id for group in queue.groups(state="paused")]

@@ -16,6 +16,7 @@ import typer
 from .. import __version__
 from .commands import NAMES, CommandGroup
 from .common.console import print_error, printable
+from .common.direction import for_people
 from .common.encoding import use_utf8
 from .common.exit_codes import INTERRUPTED, OK, PIPE_CLOSED, USAGE, InvalidUsage, code_of, epilog
 from .common.text import describe_error
@@ -136,7 +137,7 @@ def _usage_error(error: Any) -> int:
 
 def _report_error(error: Exception) -> int:
     if "--debug" in sys.argv:  # It may be before or after the command.
-        sys.stderr.write(printable("".join(traceback.format_exception(error)).expandtabs()))
+        for_people(sys.stderr).write(printable("".join(traceback.format_exception(error)).expandtabs()))
     print_error(describe_error(error))
     return code_of(error)
 

@@ -6,7 +6,7 @@ from ..transport.subscriptions import read_subscriptions
 from .common.console import print_result
 from .common.database import name_of, open_queue
 from .common.options import GroupOrAll, Json, Queue, SubscriptionName, Url
-from .common.pauses import change_subscription
+from .common.pauses import change_subscription, suggest_subscription
 from .common.text import describe_target, suggest_command
 
 
@@ -32,6 +32,6 @@ def pause(
     note = " (it has no messages)" if is_empty else ""
     text = f"Paused {describe_target(group, queue)}{note}. To resume: {suggest_command(queue, 'resume', group=group)}"
     if namesakes:
-        command = suggest_command(queue, "pause", "--subscription", *namesakes)
+        command = suggest_subscription(queue, "pause", namesakes[0])
         text += f"\nTo pause the subscription of this name: {command}"
     print_result(json, {"paused": group, "queue": queue or ""}, text)

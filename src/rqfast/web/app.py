@@ -30,6 +30,7 @@ from .addresses import QUEUE_PATH, Addresses
 from .charts import make_charts
 from .connection import NO_LEADER
 from .data import QueueData
+from .direction import isolate_names
 from .forms import hidden_fields, read_form
 from .indent import indent_json
 from .queues import Queues
@@ -260,7 +261,7 @@ class Pages:
             now=time.time(),
             **values,
         )
-        answer = HTMLResponse(html, status)
+        answer = HTMLResponse(isolate_names(html), status)
         if NOTICE in request.cookies and not is_update:
             answer.delete_cookie(NOTICE, path=addresses.root)
         return answer

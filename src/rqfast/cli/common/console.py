@@ -19,6 +19,7 @@ from rich.text import Text
 from ..._core import dump_json
 from ...database_url import RQLITE_SCHEMES
 from ...text import escape_control_characters
+from .direction import for_people, has_right_to_left
 from .options import DefaultLimit
 
 T = TypeVar("T")
@@ -54,7 +55,8 @@ def make_console(stderr: bool = False) -> Console:
     stream = sys.stderr if stderr else sys.stdout
     # Without `force_terminal=False`, the variable FORCE_COLOR would also colour files.
     force_terminal = None if stream.isatty() else False
-    return Console(stderr=stderr, force_terminal=force_terminal, highlight=False, markup=False, emoji=False)
+    file = for_people(stream) if stream.isatty() else None
+    return Console(file=file, stderr=stderr, force_terminal=force_terminal, highlight=False, markup=False, emoji=False)
 
 
 def print_text(text: str, console: Console | None = None) -> None:
@@ -65,7 +67,7 @@ def print_text(text: str, console: Console | None = None) -> None:
 
 def print_error(text: str, command: str = "rqfast") -> None:
     """Write one line to stderr."""
-    sys.stderr.write(escape_control_characters(" ".join(f"{command}: {text}".split())) + "\n")
+    for_people(sys.stderr).write(escape_control_characters(" ".join(f"{command}: {text}".split())) + "\n")
 
 
 def printable(text: str) -> str:
@@ -78,6 +80,9 @@ def json_line(value: Any) -> None:
     text = dump_json(value).decode()
     if not text.isprintable():
         text = "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
+    if has_right_to_left(text) and sys.stdout.isatty():
+        # Marks would become a part of the values.
+        text = "".join(json.dumps(c)[1:-1] if has_right_to_left(c) else c for c in text)
     sys.stdout.write(text + "\n")
 
 

@@ -7,6 +7,7 @@ import sys
 from typing import Literal, TypeAlias
 
 from .console import printable
+from .direction import for_people
 
 FORMAT = "%(asctime)s %(levelname)-7s %(process)d %(name)s: %(message)s"
 Level: TypeAlias = Literal["debug", "info", "warning", "error"]
@@ -21,6 +22,6 @@ class PlainFormatter(logging.Formatter):
 
 def log_to_stderr(level: Level) -> None:
     """Write log records of this level and above to stderr."""
-    handler = logging.StreamHandler(sys.stderr)
+    handler = logging.StreamHandler(for_people(sys.stderr))
     handler.setFormatter(PlainFormatter(FORMAT))
     logging.basicConfig(level=level.upper(), handlers=[handler])

@@ -55,7 +55,12 @@ def describe_pauses(
 
 
 def _resume_command(transport: Transport[Any], name: str) -> str:
-    return suggest_command(name_of(transport), "resume", "--subscription", name)
+    return suggest_subscription(name_of(transport), "resume", name)
+
+
+def suggest_subscription(queue: str | None, command: str, name: str) -> str:
+    """Return a command for a subscription. The name comes last, so that no mark of direction follows it."""
+    return suggest_command(None, command, *(["--queue", queue] if queue else []), "--subscription", name)
 
 
 def change_subscription(

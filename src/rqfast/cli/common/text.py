@@ -11,6 +11,7 @@ import typer
 from ...errors import RqfastError
 from ...text import count, describe_queue, escape_control_characters
 from .console import make_console, print_text
+from .direction import has_right_to_left
 from .exit_codes import FAILED, InvalidUsage
 
 
@@ -38,7 +39,15 @@ def suggest_command(queue: str | None, *words: str, group: str | None = None) ->
     line = ["rqfast", *words, *(["--queue", queue] if queue else [])]
     if group is not None:
         line += ["--", group] if group.startswith("-") else [group]
-    return f"`{escape_control_characters(shlex.join(line))}`"
+    return f"`{' '.join(map(_quote, line))}`"
+
+
+def _quote(word: str) -> str:
+    """Quote a word for a shell. Write it as bytes if the output would get escapes or marks within it."""
+    if word.isprintable() and not (" " in word and has_right_to_left(word)):
+        return shlex.quote(word)
+    escaped = word.encode(errors="surrogateescape").decode("latin-1").encode("unicode_escape").decode()
+    return "$'" + escaped.replace("'", "\\'") + "'"
 
 
 def confirm_or_exit(question: Callable[[], str], yes: bool) -> bool:
