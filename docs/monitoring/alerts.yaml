@@ -59,3 +59,24 @@ groups:
         annotations:
           summary: "Queue {{ $labels.queue }} has had paused groups for 6 hours"
           description: "Their messages wait until you resume them."
+
+      # The last condition keeps this quiet while all messages of the queue are delayed.
+      - alert: RqfastSubscriptionHasNoWorker
+        expr: >-
+          rqfast_subscription_oldest_age_seconds > 300
+          and rqfast_subscription_workers == 0
+          and rqfast_subscription_paused == 0
+          and on(queue) rqfast_oldest_ready_age_seconds > 300
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "Queue {{ $labels.queue }}: {{ $labels.subscription }} has messages, but no worker"
+          description: "Start its worker. rqfast subscriptions shows the backlog."
+
+      - alert: RqfastSubscriptionPaused
+        expr: max by (subscription) (rqfast_subscription_paused) > 0
+        for: 6h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.subscription }} has been paused for 6 hours"
+          description: "Its messages wait until you run rqfast resume --subscription with its name."

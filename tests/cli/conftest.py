@@ -15,6 +15,7 @@ import pytest
 import rqfast
 from rqfast.backends.schema_admin import drop_queue
 from rqfast.database_url import parse_database_url
+from rqfast.transport.subscriptions import paused_names, set_paused
 
 collect_ignore: list[str] = []
 try:
@@ -69,7 +70,10 @@ def place(request: pytest.FixtureRequest, folder: Path) -> Iterator[Place]:
     embedded = request.param == "embedded"
     url = os.fspath(folder / "q.db") if embedded else request.getfixturevalue("one_node").url
     found = Place(url, f"cli_{secrets.token_hex(4)}", folder)
-    found.open().close()
+    with found.open() as queue:
+        # All queues share the pauses of subscriptions, so those of other tests would be in the output.
+        for name in paused_names(queue):
+            set_paused(queue, name, False)
     yield found
     if not embedded:
         asyncio.run(drop_queue(parse_database_url(url), found.name))

@@ -1,0 +1,51 @@
+"""The metrics of subscriptions outlast their workers by a week."""
+
+import pytest
+
+import rqfast
+from rqfast.testing import Clock
+from tests.reports import report, reporting
+
+prometheus = pytest.importorskip("rqfast.observe.prometheus", exc_type=ImportError)
+
+DAY, START = 86_400, "rqfast_subscription_"
+
+
+def scrape(queue):
+    metrics = prometheus.QueueCollector(queue, registry=None, timeout=60).collect()
+    samples = [one for metric in metrics if metric.name.startswith(START) for one in metric.samples]
+    assert all(one.labels == {"queue": "default", "subscription": "billing"} for one in samples)
+    return {one.name.removeprefix(START): one.value for one in samples}
+
+
+def test_a_subscription_is_known_for_a_week(tmp_path):
+    url, clock = tmp_path / "q.db", Clock()
+    with rqfast.connect(url, clock=clock) as queue:
+        for name in "abc":
+            report(url, queue, {"billing": {"prefix": "b"}}, clock=clock, name=name)
+        for group in ("other", "b2", "b1", "b1"):
+            queue.publish(group, 1)
+            clock.advance(DAY)
+    figures = {"workers": 0, "paused": 0, "groups": 2, "backlog": 3, "oldest_age_seconds": 3 * DAY, "dead_letters": 0}
+    for expected, rows in ((figures, 1), ({}, 0)):
+        with rqfast.connect(url, clock=clock) as queue:
+            assert scrape(queue) == expected
+            queue.publish("other", 1)
+        with rqfast.connect(url, clock=clock) as queue:  # Opening prunes, as of the last write.
+            for table in ("rqfast_workers", "rqfast_selections"):
+                assert rqfast.Database(queue).query(f"SELECT count(*) FROM {table}") == [[rows]]
+        clock.advance(3 * DAY)
+
+
+def test_without_a_worker_the_selections_count_that_ran_last(tmp_path):
+    url, clock = tmp_path / "q.db", Clock()
+    with rqfast.connect(url, clock=clock) as queue:
+        report(url, queue, {"billing": {"prefix": "old"}}, clock=clock)
+        clock.advance(1)
+        with (
+            reporting(url, queue, {"billing": {"prefix": "eu"}}, clock=clock, name="eu"),
+            reporting(url, queue, {"billing": {"prefix": "us"}}, clock=clock, name="us"),
+        ):
+            clock.advance(1)
+        queue.publish_many((group, 1) for group in ("old", "eu", "us"))
+        assert scrape(queue)["backlog"] == 2
