@@ -32,9 +32,8 @@ def test_a_subscription_is_known_for_a_week(tmp_path):
             assert scrape(queue) == expected
             queue.publish("other", 1)
         with rqfast.connect(url, clock=clock) as queue:  # Opening prunes, as of the last write.
-            for table in ("rqfast_workers", "rqfast_selections"):
-                assert rqfast.Database(queue).query(f"SELECT count(*) FROM {table}") == [[rows]]
-        clock.advance(3 * DAY)
+            assert rqfast.Database(queue).query("SELECT count(*) FROM rqfast_reports") == [[rows]]
+        clock.advance(3 * DAY + 1)
 
 
 def test_without_a_worker_the_selections_count_that_ran_last(tmp_path):

@@ -41,6 +41,7 @@ MAX_ROWS = {
     "history": 2 * (IMPORT_ROWS + 500),
     "workers": 4,
     "selections": 4,
+    "reports": 1,
     "schedules": 1,
     "day_offset": 0,  # Only a correction of the wall clock adds its one row.
     "limits": TENANTS + 1,

@@ -15,6 +15,7 @@ def pause(
     url: Url = None,
     queue: Queue = None,
     json: Json = False,
+    *,
     subscription: SubscriptionName = None,
 ) -> None:
     """Stop all workers from claiming messages of a group, a subscription or the whole queue, until `rqfast resume`.

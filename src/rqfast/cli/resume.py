@@ -15,6 +15,7 @@ def resume(
     url: Url = None,
     queue: Queue = None,
     json: Json = False,
+    *,
     subscription: SubscriptionName = None,
 ) -> None:
     """Let workers claim messages of a group, a subscription or the whole queue again.

@@ -403,6 +403,21 @@ CREATE TABLE {selections}(
     filters TEXT NOT NULL  -- JSON: the groups, prefix and min_priority of each subscription
 ) WITHOUT ROWID
 
+-- name: reports
+-- since: 4.7
+-- What workers have served. It outlasts them, so that operators see a subscription that has no worker.
+CREATE TABLE {reports}(
+    digest TEXT PRIMARY KEY,  -- of the subscriptions. Workers with the same ones share a row.
+    started_at REAL NOT NULL,
+    seen_at REAL NOT NULL,
+    serves TEXT NOT NULL,  -- JSON, as in `WorkerInfo`
+    filters TEXT NOT NULL  -- as in {selections}
+) WITHOUT ROWID
+
+-- name: r_seen
+-- since: 4.7
+CREATE INDEX {r_seen} ON {reports}(seen_at)
+
 -- name: imports
 -- since: 4.2
 -- How far each publish_many(resume=) has come (operate/imports.sql).

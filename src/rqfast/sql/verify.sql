@@ -422,6 +422,12 @@ WHERE {in_page(p.name)} ORDER BY p.name LIMIT :rows
 SELECT p.seq, p.* FROM {replayed} p
 WHERE {in_page(p.seq)} ORDER BY p.seq LIMIT :rows
 
+-- name: page_reports
+-- parameters: start, skip, rows
+-- key: text
+SELECT p.digest, p.* FROM {reports} p
+WHERE {in_page(p.digest)} ORDER BY p.digest LIMIT :rows
+
 -- name: page_followers
 -- parameters: start, skip, rows
 -- key: text

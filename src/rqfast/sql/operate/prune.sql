@@ -6,7 +6,7 @@
 -- parameters: now
 
 -- operation: prune
-prune_dedup, prune_history, prune_replayed, prune_imports, prune_trials, prune_crashed, prune_workers
+prune_dedup, prune_history, prune_replayed, prune_imports, prune_trials, prune_crashed, prune_workers, prune_reports
 
 -- fragment: PRUNE_STEP
 2000
@@ -42,8 +42,11 @@ DELETE FROM {crashed} INDEXED BY {c_at} WHERE at<{look_at}-2592000
 {look_at}-86400
 
 -- name: prune_workers
--- Delete workers that ended without a word a day ago, and copies of reports after a week. selections_drop follows.
-DELETE FROM {workers} WHERE seen_at<iif({is_copy(id)},{week_ago},{day_ago})
+-- Delete workers that have been silent for a day. selections_drop follows.
+DELETE FROM {workers} WHERE seen_at<{day_ago}
+
+-- name: prune_reports
+DELETE FROM {reports} INDEXED BY {r_seen} WHERE seen_at<{week_ago}
 
 -- name: prune_ended
 -- Continue the removal of a limit. The timers of older clients do not know it.

@@ -1,44 +1,29 @@
 -- Which subscriptions a queue has, and what waits for them.
---
--- A worker also stores a copy of its report, so that its subscriptions stay known after its end. Workers with the same
--- subscriptions share one copy. It looks like a worker that has fallen silent, so no release lists it as alive.
-
--- fragment: COPY
--- The beginning of the id of a copy.
-'rqfast:copy:'
-
--- fragment: BACKDATED
--- A copy seems this many seconds older than it is.
-300
-
--- fragment: is_copy
-(instr({x},{COPY})=1)
 
 -- fragment: week_ago
 {look_at}-604800
 
--- row: copied
+-- row: reporter
 id, digest
 
--- name: worker_copy
+-- name: report_keep
 -- short: worker=j
-INSERT OR REPLACE INTO {workers}(id,started_at,seen_at,about)
-SELECT {COPY}||(worker->>{copied.digest}),started_at,{t}-{BACKDATED},about
-FROM (SELECT ? AS worker) CROSS JOIN {workers} WHERE id=worker->>{copied.id}
-
--- name: selections_copy
--- short: worker=j
-INSERT OR REPLACE INTO {selections}(id,seen_at,filters)
-SELECT {COPY}||(worker->>{copied.digest}),{t}-{BACKDATED},filters
-FROM (SELECT ? AS worker) CROSS JOIN {selections} WHERE id=worker->>{copied.id}
+-- Runs after selections_save, and before worker_left. It is sent like a statement of a user.
+INSERT OR REPLACE INTO {reports}(digest,started_at,seen_at,serves,filters)
+SELECT worker->>{reporter.digest},w.started_at,{t},w.about->>'serves',s.filters
+FROM (SELECT ? AS worker)
+CROSS JOIN {workers} w ON w.id=worker->>{reporter.id}
+CROSS JOIN {selections} s ON s.id=w.id
 
 -- name: stats_reports
 -- parameters: now
 -- Each different report, with its number of live workers, its last start and its last time.
-SELECT w.about->>'serves',s.filters,sum({alive}),max(w.started_at),max(w.seen_at+{BACKDATED}*{is_copy(w.id)})
+SELECT w.about->>'serves',s.filters,sum({alive}),max(w.started_at),max(w.seen_at)
 FROM {workers} w LEFT JOIN {selections} s ON s.id=w.id AND s.seen_at=w.seen_at
 WHERE w.seen_at>={week_ago}
 GROUP BY 1,2
+UNION ALL
+SELECT serves,filters,0,started_at,seen_at FROM {reports} WHERE seen_at>={week_ago}
 
 -- fragment: with_parts
 -- parameters: now, selections

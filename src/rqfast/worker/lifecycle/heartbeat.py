@@ -46,14 +46,14 @@ class Heartbeat:
         self._describe = describe
         self._overdue = overdue
         self._task: asyncio.Task[None] | None = None
-        self._copy: list[list[str]] = []
+        self._copy: list[str] = []
 
     def start(self, subscriptions: Iterable[Subscription]) -> None:
         of_queue = [one for one in subscriptions if one.address is None]
         filters = [(one.selection.groups, one.selection.prefix, one.min_priority) for one in of_queue]
         selections = self._statement("selections_save", orjson.dumps(filters).decode())
         digest = hashlib.sha256(orjson.dumps([self._describe()["serves"], filters])).hexdigest()[:16]
-        self._copy = [self._statement(name, digest) for name in ("worker_copy", "selections_copy")]
+        self._copy = self._statement("report_keep", digest)
         self._task = asyncio.create_task(self._run(selections), name="rqfast: heartbeat")
 
     async def stop(self, timeout: float) -> None:
@@ -65,7 +65,7 @@ class Heartbeat:
         leave = [self._statement("worker_left"), [self._api.statements.operate["selections_drop"]]]
         try:
             async with asyncio.timeout(timeout):
-                await self._api.run([*self._copy, *leave])
+                await self._api.run([self._copy, *leave])
         except (RqfastError, TimeoutError) as error:
             log.debug("could not report the end of worker %r: %s", self._worker_id, error)
 
@@ -75,7 +75,7 @@ class Heartbeat:
             about["serves"] += [OVERDUE + text for text in overdue]
             seen = self._statement("worker_seen", orjson.dumps(about).decode())
             try:
-                await self._api.run([seen, selections, *self._copy])
+                await self._api.run([seen, selections, self._copy])
             except RqfastError as error:
                 log.debug("could not report that worker %r is alive: %s", self._worker_id, error)
             for _ in range(math.ceil(INTERVAL / CHECK_INTERVAL)):
