@@ -21,6 +21,7 @@ from .harness.machine import describe, pin_clients, syncs_per_second
 from .harness.older import Older, build
 from .harness.report import Report, print_tables
 from .harness.results import Results
+from .harness.rounds import schedule
 from .harness.selection import MARKS, NAMES, SHORT, nodes_of
 from .harness.servers import CurrentServer, Server
 from .harness.sizes import FULL, NORMAL, QUICK, Sizes
@@ -42,6 +43,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--rtt", type=milliseconds, default=0, metavar="MS", help="round trip between client and node")
     group.addoption("--node-rtt", type=milliseconds, default=0, metavar="MS", help="round trip between three nodes")
     group.addoption("--rounds", type=int, help="rounds of each comparison")
+    group.addoption("--extra-seconds", type=int, metavar="S", help="time for more rounds of each noisy comparison")
     group.addoption("--against", metavar="COMMIT", help="also run the main programs on this commit, in turns")
     group.addoption("--results", type=Path, metavar="FILE", help="run the long comparisons, and save their results")
     group.addoption("--resume", action="store_true", help="run only what is missing or has failed in --results")
@@ -56,6 +58,7 @@ def pytest_configure(config: pytest.Config) -> None:
         os.environ.pop(name, None)
     option = config.option
     selection.check_options(config)
+    schedule.extra_seconds = sizes_of(config).extra_seconds if option.extra_seconds is None else option.extra_seconds
     if option.against:
         build(option.against)
     _server.delays = delays = Delays(option.rtt, option.node_rtt)
@@ -72,6 +75,7 @@ def pytest_configure(config: pytest.Config) -> None:
             "command": "pytest --url",
         }
         return
+    _results.machine["extra time"] = f"{schedule.extra_seconds} s for each noisy comparison"
     everything = selection.named_paths(config) == {SHORT.parent} and not (option.keyword or option.markexpr)
     _results.whole = everything and not (option.quick or any(delays)) and bool(find_rqlited())
     if option.resume:
@@ -79,6 +83,13 @@ def pytest_configure(config: pytest.Config) -> None:
             raise pytest.UsageError("--resume needs the file of an earlier run in --results")
         _results.resume(option.results, quick=option.quick)
     pin_clients()
+
+
+def sizes_of(config: pytest.Config) -> Sizes:
+    """Return the amount of work that the options ask for."""
+    if config.option.quick:
+        return QUICK
+    return FULL if config.option.full else NORMAL
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -164,14 +175,12 @@ def target(request: pytest.FixtureRequest, current_server: CurrentServer) -> Tar
 @pytest.fixture
 def sizes(request: pytest.FixtureRequest) -> Sizes:
     """The amount of work."""
-    if request.config.getoption("quick"):
-        return QUICK
-    return FULL if request.config.getoption("full") else NORMAL
+    return sizes_of(request.config)
 
 
 @pytest.fixture
 def rounds(request: pytest.FixtureRequest, sizes: Sizes) -> int:
-    """The number of rounds."""
+    """The planned number of rounds."""
     return request.config.option.rounds or sizes.rounds[nodes_of(request.node) != 1]
 
 

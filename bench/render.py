@@ -13,7 +13,7 @@ from statistics import median
 
 from .harness import charts
 from .harness.compare import PER_SECOND
-from .harness.report import NO_DIFFERENCE, Row, digits, spread_text
+from .harness.report import Row, digits, spread_text
 from .harness.results import Results
 
 ROOT = Path(__file__).parents[1]
@@ -118,16 +118,14 @@ def rate(row: Row) -> str:
 
 def in_brackets(row: Row) -> str:
     """Return the ratio for the end of a cell, or nothing if there is none."""
-    if row.ratio is None:
-        return ""
-    return f" ({digits(row.ratio)}x, {NO_DIFFERENCE})" if row.is_even else f" ({digits(row.ratio)}x)"
+    return f" ({row.ratio_text})" if row.ratio_text else ""
 
 
 def figure(row: Row) -> str:
     """Return a cell of a later table. It never has the other side's figure, which often is an ordinary program's."""
     repeats = row.group in ONLY_RATIOS or (row.unit == PER_SECOND and row.group not in OWN_RATES)
     if repeats and row.ratio is not None:
-        return digits(row.ratio) + (f"x ({NO_DIFFERENCE})" if row.is_even else "x")
+        return row.ratio_text
     return spread_text(row.ours, row.unit) + in_brackets(row)
 
 
@@ -154,11 +152,13 @@ def headline(rows: list[Row]) -> str:
     if weakest := weakest_of([row for row in rows if row.server in places]):
         label = "**rqfast loses:**" if weakest[0].loses else "**Its lowest ratio:**"
         # Of several rows for one place, the last one has the lowest ratio.
-        cells = {row.server: f"{row.ratio:.2g}x as fast as {name_of(row)}" for row in weakest[::-1]}
+        cells = {row.server: f"{row.ratio_text} as fast as {name_of(row)}" for row in weakest[::-1]}
         lines.append([f"{label} {weakest[0].what}", *(cells.get(place, "") for place in places)])
         if weakest[0].group == "peers":
             text += " The last row is from separate runs against other queues. They\n"
             text += "also sync each message to disk, but keep only one copy."
+    if any("x [" in cell for line in lines for cell in line):
+        text += "\nSquare brackets hold the 90% confidence interval of a noisy ratio."
     return f"{text}\n\n{table(['program', *places], lines)}"
 
 

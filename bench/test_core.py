@@ -15,7 +15,9 @@ from rqfast import connect, connect_async
 from rqfast._core import decode_reply, result_rows
 
 from .harness.claims import BLOCKS
+from .harness.ratio import Ratio
 from .harness.report import Report, Row
+from .harness.rounds import schedule
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .harness.workload import VISIBILITY, Work, check_published, check_worked, fill, queue_on
@@ -76,11 +78,12 @@ def test_lone_call_cpu(server: Server, report: Report, sizes: Sizes) -> None:
 
         async with connect_async(server.url) as queue, aiohttp.ClientSession(headers=HEADERS) as session:
             sides: list[tuple[Publish, list[float]]] = [(queue.publish, ours), (post, theirs)]
-            for call, times in sides * (1 + BLOCKS):
-                start = time.process_time()
-                for group, event in work.rows():
-                    await call(group, event)
-                times.append((time.process_time() - start) / work.messages * US)
+            for _ in schedule.rounds(1 + BLOCKS, lambda: [Ratio(ours[1:], theirs[1:])]):
+                for call, times in sides:
+                    start = time.process_time()
+                    for group, event in work.rows():
+                        await call(group, event)
+                    times.append((time.process_time() - start) / work.messages * US)
 
     asyncio.run(run())
     for table in ("posted", "messages"):
@@ -105,7 +108,7 @@ def test_publish_cpu(server: Server, report: Report, sizes: Sizes, rounds: int) 
         theirs.append((plain - floor) / work.messages * US)
         ours.append((mine - floor) / work.messages * US)
 
-    for _ in range(rounds):
+    for _ in schedule.rounds(rounds, lambda: [Ratio(ours, theirs)]):
         one_round()
     report.data["floor_us"] = floors
     what = f"client CPU of a publish over the floor, {IN_FLIGHT:,} in flight"

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import AsyncExitStack
+from functools import partial
 
 import pytest
 
 from rqfast import connect_async
 
-from .harness.claims import add_claims, claims_in_turn
+from .harness.claims import add_claims, claims_in_turn, repeated
 from .harness.measure import quantile
 from .harness.report import Report
 from .harness.servers import Server
@@ -55,18 +56,18 @@ def test_claim_at_depth(server: Server, report: Report, sizes: Sizes) -> None:
             ]
             return await claims_in_turn(transports, sizes.claims)
 
-    def run() -> None:
-        for depth in sizes.depths[1:]:
-            with queue_on(server) as small, queue_on(server) as large:
-                fill(server, small, Work(sizes.depths[0], sizes.depths[0] // A_GROUP))
-                fill(server, large, Work(depth, depth // A_GROUP))
-                theirs, ours = asyncio.run(both(small, large))
-            curve[depth] = quantile(ours, 0.5)
-            curve.setdefault(sizes.depths[0], quantile(theirs, 0.5))
-            what = f"claim at {depth:,} messages in {depth // A_GROUP:,} groups"
-            goal = 1.5 if depth == sizes.depths[-1] else None
-            add_claims(report, "depth", server.name, what, f"at {sizes.depths[0]:,}", ours, theirs, goal=goal)
+    def run(depth: int) -> list[list[float]]:
+        with queue_on(server) as small, queue_on(server) as large:
+            fill(server, small, Work(sizes.depths[0], sizes.depths[0] // A_GROUP))
+            fill(server, large, Work(depth, depth // A_GROUP))
+            return asyncio.run(both(small, large))
 
-    run()
+    for depth in sizes.depths[1:]:
+        theirs, ours = repeated(partial(run, depth))
+        curve[depth] = quantile(ours, 0.5)
+        curve.setdefault(sizes.depths[0], quantile(theirs, 0.5))
+        what = f"claim at {depth:,} messages in {depth // A_GROUP:,} groups"
+        goal = 1.5 if depth == sizes.depths[-1] else None
+        add_claims(report, "depth", server.name, what, f"at {sizes.depths[0]:,}", ours, theirs, goal=goal)
     plains = {depth: quantile(plain_claims(server, depth), 0.5) for depth in sizes.plain_depths}
     report.data["claim_seconds"] = {"rqfast": curve, "httpx": plains}

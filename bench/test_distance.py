@@ -77,6 +77,6 @@ def test_random_calls(
     title = f"200 random `await publish` a second, at {round_trip} ms"
     with comparison.of(sides_of(RANDOM_CALLS, server, sizes, older)):
         comparison.add("older", title, RQFAST, older.name, older.name, 1, MEDIAN)
-        if round_trip == max(ROUND_TRIPS) and (medians := comparison.values(RQFAST, MEDIAN)):
-            trips = [median / round_trip for median in medians]
-            report.add(Row("older", server.name, f"{title}: {MEDIAN}", "", "round trips", trips, [], 1.2, True))
+    if round_trip == max(ROUND_TRIPS) and (medians := comparison.values(RQFAST, MEDIAN)):
+        trips = [median / round_trip for median in medians]
+        report.add(Row("older", server.name, f"{title}: {MEDIAN}", "", "round trips", trips, [], 1.2, True))

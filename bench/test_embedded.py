@@ -18,7 +18,9 @@ import pytest
 from rqfast import connect
 
 from .harness.compare import PER_SECOND
+from .harness.ratio import Ratio
 from .harness.report import Report, Row
+from .harness.rounds import schedule
 from .harness.sizes import Sizes
 from .harness.workload import VISIBILITY, Work
 
@@ -92,7 +94,7 @@ def test_embedded(report: Report, rounds: int, tmp_path: Path, what: str, do: Do
             do(transport, work)
             ours.append(work.messages / (time.perf_counter() - start))
 
-    for _ in range(rounds):
+    for _ in schedule.rounds(rounds, lambda: [Ratio(ours, theirs)]):
         one_round()
     against = "sqlite3, bare INSERT" if theirs else ""
     report.add(Row("embedded", "SQLite file", what, against, PER_SECOND, ours, theirs, None))

@@ -95,8 +95,8 @@ def test_resume(server: Server, report: Report, sizes: Sizes, rounds: int, tmp_p
         state.unlink(missing_ok=True)
         return publish_file(server, tmp_path, "JSON Lines", sizes.many, *options)[0]
 
-    costs = rounds_of(rounds, {"with": partial(file, "--resume", str(state)), "without": file})
-    resumed, plain = ([cost.rate for cost in costs[side]] for side in ("with", "without"))
+    costs = rounds_of(rounds, {RQFAST: partial(file, "--resume", str(state)), "without": file})
+    resumed, plain = ([cost.rate for cost in costs[side]] for side in (RQFAST, "without"))
     what = f"rqfast publish --resume of {sizes.many:,} records"
     report.add(Row("import", server.name, what, "without --resume", PER_SECOND, resumed, plain, RESUME_GOAL))
 

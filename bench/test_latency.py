@@ -11,7 +11,7 @@ import pytest
 
 from rqfast import connect, connect_async
 
-from .harness.claims import MS, blocks_of
+from .harness.claims import MS, blocks_of, repeated
 from .harness.measure import quantile
 from .harness.report import Report, Row
 from .harness.servers import Server
@@ -54,11 +54,11 @@ def add(report: Report, server: Server, what: str, ours: list[float], theirs: li
 
 
 def test_lone_publish(server: Server, report: Report, sizes: Sizes) -> None:
-    ours: list[float] = []
-    theirs: list[float] = []
     work = Work(sizes.pairs, 100)
 
-    async def run(queue: str) -> None:
+    async def run(queue: str) -> list[list[float]]:
+        ours: list[float] = []
+        theirs: list[float] = []
         async with connect_async(server.url, queue=queue) as transport, callers_on(server, queue, 1) as (bare,):
             for n in range(-WARM, sizes.pairs):
                 pair: list[tuple[Any, list[float]]] = [(transport.publish, ours), (bare.publish, theirs)]
@@ -67,35 +67,36 @@ def test_lone_publish(server: Server, report: Report, sizes: Sizes) -> None:
                     await publish(work.group(n), work.event(n))
                     if n >= 0:
                         times.append(time.perf_counter() - start)
+        return [ours, theirs]
 
     with queue_on(server) as queue:
-        asyncio.run(run(queue))
-    add(report, server, f"one lone publish, async, {sizes.pairs} pairs", ours, theirs)
+        ours, theirs = repeated(lambda: asyncio.run(run(queue)))
+    add(report, server, "one lone publish, async", ours, theirs)
 
 
 @pytest.mark.full
 def test_lone_publish_sync(server: Server, report: Report, sizes: Sizes) -> None:
-    ours: list[float] = []
-    theirs: list[float] = []
     work = Work(sizes.pairs, 100)
 
-    async def post(bare: Any, n: int) -> None:
+    async def post(bare: Any, n: int) -> float:
         start = time.perf_counter()
         await bare.publish(work.group(n), work.event(n))
-        theirs.append(time.perf_counter() - start)
+        return time.perf_counter() - start
 
-    def run(queue: str) -> None:
+    def run(queue: str) -> list[list[float]]:
+        ours: list[float] = []
+        theirs: list[float] = []
         with asyncio.Runner() as runner, closing(connect(server.url, queue=queue)) as transport:
             callers = callers_on(server, queue, 1)
             (bare,) = runner.run(callers.__aenter__())
             for n in range(sizes.pairs + WARM):
-                runner.run(post(bare, n))
+                theirs.append(runner.run(post(bare, n)))
                 start = time.perf_counter()
                 transport.publish(work.group(n), work.event(n))
                 ours.append(time.perf_counter() - start)
             runner.run(callers.__aexit__(None, None, None))
+        return [ours[WARM:], theirs[WARM:]]
 
     with queue_on(server) as queue:
-        run(queue)
-    what = f"one lone publish, sync, {sizes.pairs} pairs"
-    add(report, server, what, ours[WARM:], theirs[WARM:])
+        ours, theirs = repeated(lambda: run(queue))
+    add(report, server, "one lone publish, sync", ours, theirs)

@@ -43,5 +43,5 @@ def test_delay(comparison: Comparison, report: Report, server: Server, sizes: Si
         for figure in (MEDIAN, TAIL, IMPORT):
             goal = goals.get(figure) if older.name == BASELINE else None
             comparison.add("older", title, RQFAST, older.name, older.name, goal, figure)
-        if case == "quiet" and (cores := comparison.values(RQFAST, CORES)):
-            report.add(Row("older", server.name, f"{title}: {CORES}", "", "cores", cores, [], QUIET_CORES, True))
+    if case == "quiet" and (cores := comparison.values(RQFAST, CORES)):
+        report.add(Row("older", server.name, f"{title}: {CORES}", "", "cores", cores, [], QUIET_CORES, True))

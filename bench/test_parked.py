@@ -14,7 +14,7 @@ import pytest
 from rqfast import Message, connect_async
 from tests.cluster import find_rqlited, wait_until
 
-from .harness.claims import add_claims, claims_in_turn
+from .harness.claims import add_claims, claims_in_turn, repeated
 from .harness.report import Report
 from .harness.servers import Server, running
 from .harness.sizes import Sizes
@@ -115,7 +115,7 @@ def test_claim_behind(
         with queue_on(server) as without, queue_on(server) as having:
             return asyncio.run(against_without(server, (without, having), obstacle, sizes, priority))
 
-    theirs, ours = run()
+    theirs, ours = repeated(run)
     what = f"claim, {what.format(sizes.behind)}"
     add_claims(report, "parked", server.name, what, "without", ours, theirs)
 
@@ -125,7 +125,7 @@ def test_claim_after_leases_lapsed(server: Server, report: Report, sizes: Sizes)
         with queue_on(server) as without, queue_on(server) as having:
             return asyncio.run(against_without(server, (without, having), lapsed, sizes, warm=False))
 
-    theirs, ours, inserts = run()
+    theirs, ours, inserts = repeated(run)
     what = f"claim, right after {sizes.behind:,} leases lapsed together"
     add_claims(report, "parked", server.name, what, "without", ours, theirs, longest=LONGEST_CLAIM, beside=inserts)
 
@@ -150,7 +150,7 @@ def test_claim_after_optimize(report: Report, sizes: Sizes) -> None:
             return asyncio.run(optimized(server, (small, large)))
 
     with running(1, ("-auto-optimize-int", "5s")) as server:
-        theirs, ours = run(server)
+        theirs, ours = repeated(lambda: run(server))
     what = f"claim at {sizes.behind:,} messages after PRAGMA optimize on a nearly empty queue"
     add_claims(report, "parked", server.name, what, "the same at 1,000", ours, theirs)
 

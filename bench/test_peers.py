@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from contextlib import ExitStack
+from operator import itemgetter
 
 import pytest
 
 from .harness.compare import PER_SECOND
 from .harness.machine import SERVER_CORE, cores
 from .harness.report import Report, Row
+from .harness.rounds import Pair, schedule
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .peers import huey, jetstream, litequeue, persist_queue, procrastinate, redis_streams, rqfast
@@ -62,21 +63,16 @@ def test_peers(
 ) -> None:
     work = work._replace(messages=sizes.scaled(work.messages))
     ours = rqfast.AsyncOnRqlited if server.nodes else rqfast.EmbeddedApart
-    rates: dict[tuple[type[Peer], str], list[float]] = defaultdict(list)
-
-    def one_round() -> None:
-        server.drop(None)
-        for peer, address in [(ours, server.url), *others.items()]:
-            for what, rate in run(peer, work, address).items():
-                rates[peer, what].append(rate)
-
     with ExitStack() as stack:
         others = available(stack, report, peers)
         if not others:
             pytest.skip("no peer is installed: pip install '.[peers]'")
-        for _ in range(rounds):
-            one_round()
-    for what in (work.publishes, work.works):
-        for peer in others:
-            values = rates[ours, what], rates[peer, what]
-            report.add(Row("peers", server.name, what, peer.name, PER_SECOND, *values, GOALS.get(what)))
+        addresses = {ours: server.url, **others}
+        rates: dict[type[Peer], list[dict[str, float]]] = {peer: [] for peer in addresses}
+        rows = [(what, Pair(ours, peer, itemgetter(what))) for what in (work.publishes, work.works) for peer in others]
+        for peer in schedule.turns(rounds, rates, [pair for _, pair in rows]):
+            if peer is ours:
+                server.drop(None)
+            rates[peer].append(run(peer, work, addresses[peer]))
+    for what, pair in rows:
+        report.add(Row("peers", server.name, what, pair.theirs.name, PER_SECOND, *pair.ratio(rates), GOALS.get(what)))

@@ -15,6 +15,7 @@ from tests.cluster import NO_SERVER, Cluster, find_rqlited
 from .harness.compare import PER_SECOND, RQFAST, add_rates, rounds_of
 from .harness.measure import Cost
 from .harness.report import Report, Row
+from .harness.rounds import Pair, schedule
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .harness.workload import Work, fill, queue_on
@@ -103,20 +104,17 @@ def rate(cluster: Cluster, side: Side, count: int) -> tuple[float, float]:
 @pytest.mark.full
 def test_one_hot_group(report: Report, node: Cluster) -> None:
     found: dict[str, list[tuple[float, float]]] = {name: [] for name in SIDES}
-
-    def one_round() -> None:
-        for name, (side, count) in SIDES.items():
-            found[name].append(rate(node, side, count))
-
-    for _ in range(ROUNDS):
-        one_round()
+    names = list(SIDES)
+    pairs = [Pair(run, single, lambda result: result[0]) for single, run in (names[::2], names[1::2])]
+    for name in schedule.turns(ROUNDS, found, pairs):
+        found[name].append(rate(node, *SIDES[name]))
     rates = {name: [one for one, _ in results] for name, results in found.items()}
     for name, results in found.items():
         report.data[name] = {
             "messages a second": [round(one) for one, _ in results],
             "Raft entries a message": round(results[-1][1], 3),
         }
-    for single, run in (tuple(SIDES)[::2], tuple(SIDES)[1::2]):
+    for run, single, _ in pairs:
         report.add(Row("runs", "1 node", run, single, PER_SECOND, rates[run], rates[single], None))
 
 

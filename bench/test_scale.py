@@ -12,8 +12,10 @@ import pytest
 
 import rqfast
 
-from .harness.claims import MS, WARM, add_claims
+from .harness.claims import MS, add_claims, in_turn
+from .harness.ratio import Ratio
 from .harness.report import Report, Row
+from .harness.rounds import Pair, schedule
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .harness.workload import TEXT, queue_on
@@ -84,6 +86,7 @@ def test_worker(server: Server, report: Report, sizes: Sizes, rounds: int) -> No
     few, *many = sizes.groups
     sides = [(few, PREFIX), *((groups, prefix) for groups in many for prefix in (PREFIX, None))]
     worked: dict[tuple[int, str | None], list[Worked]] = {side: [] for side in sides}
+    pairs = [Pair((n, PREFIX), other, lambda one: one.rate) for n in many for other in ((few, PREFIX), (n, None))]
     # A round is short. A disk varies by a third from one to the next, and a node's snapshot can take longer than one.
     rounds *= 4 if server.nodes else 8
 
@@ -96,9 +99,8 @@ def test_worker(server: Server, report: Report, sizes: Sizes, rounds: int) -> No
                 queue = stack.enter_context(rqfast.connect(server.url, queue=names[groups, prefix]))
                 publish(queue, groups, each=sizes.handled // groups + 1)
             server.snapshot()
-            for n in range(rounds):
-                for side in sides[::-1] if n % 2 else sides:
-                    worked[side].append(run_worker(server, names[side], sizes.handled, side[1]))
+            for side in schedule.turns(rounds, worked, pairs):
+                worked[side].append(run_worker(server, names[side], sizes.handled, side[1]))
 
     run()
     rates = {side: [one.rate for one in results] for side, results in worked.items()}
@@ -159,21 +161,12 @@ def test_ten_times_the_groups(server: Server, report: Report, sizes: Sizes, stat
     what, fill, call = CALLS[state]
     many = sizes.groups[1]
     few = many // 10
-    ours: list[float] = []
-    theirs: list[float] = []
-
-    def run() -> None:
-        with new_queue(server) as (_, small), new_queue(server) as (_, large):
-            fill(small, few)
-            fill(large, many)
-            sides = [(small, theirs), (large, ours)]
-            for n in range(WARM + sizes.claims):
-                for queue, times in sides[::-1] if n % 2 else sides:
-                    times.append(call(queue))
-
-    run()
+    with new_queue(server) as (_, small), new_queue(server) as (_, large):
+        fill(small, few)
+        fill(large, many)
+        theirs, ours = in_turn(sizes.claims, lambda: call(small), lambda: call(large))
     what = f"{what}, {many:,} {state} groups"
-    add_claims(report, GROUP, server.name, what, f"{few:,} groups", ours[WARM:], theirs[WARM:])
+    add_claims(report, GROUP, server.name, what, f"{few:,} groups", ours, theirs)
 
 
 def behind_a_full_limit(server: Server, sizes: Sizes, backlog: int) -> tuple[float, float, float]:
@@ -201,14 +194,15 @@ def test_full_limit(server: Server, report: Report, sizes: Sizes, rounds: int) -
     behind: list[tuple[float, float, float]] = []
     without: list[float] = []
 
-    def run() -> None:
+    def ratios() -> tuple[Ratio, Ratio]:
+        publishing, claiming, rates = map(list, zip(*behind, strict=True))
+        return Ratio(claiming, publishing), Ratio(rates, without)
+
+    for _ in schedule.rounds(min(rounds, MAX_BACKLOGS), ratios):
         without.append(behind_a_full_limit(server, sizes, 0)[2])
         behind.append(behind_a_full_limit(server, sizes, backlog))
-
-    for _ in range(min(rounds, MAX_BACKLOGS)):
-        run()
-    publishing, claiming, rates = map(list, zip(*behind, strict=True))
+    times, rates = ratios()
     what = f"first claim behind {backlog:,} groups of a full limit"
-    report.add(Row(GROUP, server.name, what, "publishing them", "ms", claiming, publishing, 1, at_most=True))
+    report.add(Row(GROUP, server.name, what, "publishing them", "ms", *times, 1, at_most=True))
     what = "the README's worker for other customers after that"
-    report.add(Row(GROUP, server.name, what, "without this backlog", "/s", rates, without, 0.7))
+    report.add(Row(GROUP, server.name, what, "without this backlog", "/s", *rates, 0.7))

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from .harness.best import Best
-from .harness.claims import add_claims
+from .harness.claims import add_claims, repeated
 from .harness.compare import RQFAST, add_rates, rounds_of
 from .harness.measure import Cost
 from .harness.report import Report
@@ -80,6 +80,6 @@ def test_rows_of_a_table(server: Server, report: Report, sizes: Sizes) -> None:
             server.execute(f'DROP TABLE "{table}"')
         return found
 
-    theirs, mine = run()
+    theirs, mine = repeated(run)
     what = f"claim from a table of {most:,} rows in {most // A_GROUP:,} groups"
     add_claims(report, "subscriptions", server.name, what, f"of {least:,} rows", mine, theirs)

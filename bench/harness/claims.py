@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from itertools import zip_longest
 from typing import Any
 
 from .measure import quantile
+from .ratio import Ratio
 from .report import Report, Row
+from .rounds import schedule
 from .workload import VISIBILITY
 
 WARM = 10
 MS = 1e3
-BLOCKS = 5
+BLOCKS, MAX_BLOCK = 5, 60
 
 
 async def claims_in_turn(
@@ -45,10 +48,31 @@ async def claims_in_turn(
     return times if beside is None else [*times, others]
 
 
+def repeated(run: Callable[[], list[list[float]]]) -> list[list[float]]:
+    """Return the times of each side's calls from `run`. Repeat it while the ratio of the first two sides is noisy."""
+    times: list[list[float]] = []
+    for _ in schedule.rounds(1, lambda: [Ratio(blocks_of(times[0]), blocks_of(other)) for other in times[1:2]]):
+        times[:] = [old + new for old, new in zip_longest(times, run(), fillvalue=[])]
+    return times
+
+
+def in_turn(count: int, *calls: Callable[[], float]) -> list[list[float]]:
+    """Return at least `count` results of each call, without those that warm it up."""
+
+    def run() -> list[list[float]]:
+        sides: list[tuple[Callable[[], float], list[float]]] = [(call, []) for call in calls]
+        for n in range(WARM + count):
+            for call, times in sides[::-1] if n % 2 else sides:
+                times.append(call())
+        return [times[WARM:] for _, times in sides]
+
+    return repeated(run)
+
+
 def blocks_of(values: Sequence[float]) -> list[float]:
-    """Return the medians of five parts, in ms. They show the spread of the median."""
-    size = max(1, len(values) // BLOCKS)
-    return [quantile(values[k * size : (k + 1) * size], 0.5) * MS for k in range(min(BLOCKS, len(values)))]
+    """Return the medians of five or more parts, in ms. Each counts as a round."""
+    size = max(1, min(MAX_BLOCK, len(values) // BLOCKS))
+    return [quantile(values[k * size : (k + 1) * size], 0.5) * MS for k in range(len(values) // size)]
 
 
 def add_claims(

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 
 from .measure import Cost, quantile
 from .report import Report, Row, costs_of
+from .rounds import Pair, schedule
 from .servers import Server
 
 RQFAST = "rqfast"
@@ -29,9 +31,10 @@ Sides = dict[str, Callable[[], Cost]]
 
 
 def rounds_of(rounds: int, sides: Sides) -> dict[str, list[Cost]]:
-    """Run each side once per round, and rqfast last."""
+    """Run the sides in turn, to compare the rate of `RQFAST` with each other one."""
     costs: dict[str, list[Cost]] = {name: [] for name in sides}
-    for name in sorted(sides, key=lambda name: name == RQFAST) * rounds:
+    pairs = [Pair(RQFAST, name, lambda cost: cost.rate) for name in sides if name != RQFAST]
+    for name in schedule.turns(rounds, costs, pairs):
         costs[name].append(sides[name]())
     return costs
 
@@ -60,21 +63,26 @@ class Comparison:
     def __init__(self, report: Report, server: Server, rounds: int) -> None:
         self._report, self._server, self._rounds = report, server, rounds
         self._costs: dict[str, list[Cost]] = {}
+        self._rows: list[tuple[Row, Pair, bool]] = []
 
     @contextmanager
     def of(self, sides: Mapping[str, Callable[[], Cost]]) -> Iterator[None]:
-        """Run all rounds, let the block add rows, and then raise the errors of the sides."""
-        self._costs = {name: [] for name in sides}
-        errors = []
-        for number in range(self._rounds):
-            for name in list(self._costs)[:: -1 if number % 2 else 1]:
-                try:
-                    self._costs[name].append(sides[name]())
-                except Exception as error:
-                    error.add_note(f"side: {name}")
-                    errors.append(error)
-                    del self._costs[name]
+        """Let the block name the rows. Then run the rounds that they need, and raise the errors of the sides."""
+        self._costs, self._rows = {name: [] for name in sides}, []
         yield
+        errors = []
+        for name in schedule.turns(self._rounds, self._costs, [pair for _, pair, _ in self._rows]):
+            try:
+                self._costs[name].append(sides[name]())
+            except Exception as error:
+                error.add_note(f"side: {name}")
+                errors.append(error)
+                del self._costs[name]
+        for row, pair, stands_alone in self._rows:
+            row.ours, row.theirs = map(list, pair.ratio(self._costs))
+            if row.ours and (row.theirs or stands_alone):
+                row.extra = costs_of(self._costs)[pair.ours]
+                self._report.add(row if row.theirs else replace(row, against="", goal=None))
         if errors:
             raise ExceptionGroup("some sides failed", errors)
 
@@ -87,14 +95,13 @@ class Comparison:
         against: str,
         goal: float | None = None,
         figure: str = "rate",
+        stands_alone: bool = False,
     ) -> None:
-        """Add a row if the figure was measured for both sides."""
-        values = self.values(ours, figure), self.values(theirs, figure)
-        if all(values):
-            is_cost = FIGURES[figure][0] != PER_SECOND
-            what = what if figure == "rate" else f"{what}: {figure}"
-            row = Row(group, self._server.name, what, against, FIGURES[figure][0], *values, goal, is_cost)
-            self._report.add(row)
+        """Add a row if the figure is measured for both sides. With `stands_alone`, our side is enough."""
+        unit, value = FIGURES[figure]
+        what = what if figure == "rate" else f"{what}: {figure}"
+        row = Row(group, self._server.name, what, against, unit, [], [], goal, at_most=unit != PER_SECOND)
+        self._rows.append((row, Pair(ours, theirs, value), stands_alone))
 
     def add_older(self, what: str, ours: str, theirs: str, commit: str) -> None:
         """Add the rows against an older commit."""
@@ -103,13 +110,8 @@ class Comparison:
 
     def add_program(self, what: str, side: str, goal: float | None = None) -> None:
         """Add a row to the table of ordinary programs."""
-        if ours := self.values(side, "rate"):
-            theirs = self.values(LEGACY, "rate")
-            against, goal = (LEGACY, goal) if theirs else ("", None)
-            row = Row("programs", self._server.name, what, against, PER_SECOND, ours, theirs, goal)
-            row.extra = costs_of(self._costs)[side]
-            self._report.add(row)
+        self.add("programs", what, side, LEGACY, LEGACY, goal, stands_alone=True)
 
     def values(self, side: str, figure: str) -> list[float]:
-        """Return a figure of each round, or nothing if the side failed."""
+        """Return a figure of each round. Call this after the block of `of`."""
         return [value for value in map(FIGURES[figure][1], self._costs.get(side, [])) if value is not None]

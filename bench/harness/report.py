@@ -9,8 +9,7 @@ from rich.console import Console
 from rich.table import Table
 
 from .measure import Cost, Spread, middle, quantile
-
-NO_DIFFERENCE = "no difference"
+from .ratio import Ratio
 
 
 @dataclass
@@ -37,20 +36,18 @@ class Row:
     @property
     def ratio(self) -> float | None:
         """The ratio of the medians."""
-        if not self.theirs or not (other := Spread.of(self.theirs).median):
-            return None
-        return Spread.of(self.ours).median / other
+        return Ratio(self.ours, self.theirs).value
 
     @property
-    def differs(self) -> bool:
-        """Whether the ranges of the two sides do not overlap."""
-        ours, theirs = Spread.of(self.ours), Spread.of(self.theirs)
-        return ours.low > theirs.high or ours.high < theirs.low
-
-    @property
-    def is_even(self) -> bool:
-        """Whether several rounds showed no difference."""
-        return len(self.theirs) > 1 and len(self.ours) > 1 and not self.differs
+    def ratio_text(self) -> str:
+        """The ratio, with its interval if it is still noisy. It is empty without another side."""
+        ratio = Ratio(self.ours, self.theirs)
+        if ratio.value is None:
+            return ""
+        if ratio.is_noisy and ratio.interval:
+            value, low, high = (digits(float(f"{one:.2g}")) for one in (ratio.value, *ratio.interval))
+            return f"{value}x [{low} to {high}]"
+        return f"{digits(ratio.value)}x"
 
     @property
     def reached(self) -> bool | None:
@@ -62,19 +59,19 @@ class Row:
 
     @property
     def loses(self) -> bool:
-        """Whether each round of rqfast had a lower rate than each round of the other side."""
-        return self.unit == "/s" and bool(self.theirs) and max(self.ours) < min(self.theirs)
+        """Whether rqfast's rate is lower, in all rounds or by the whole interval of the ratio."""
+        if self.unit != "/s" or not self.theirs:
+            return False
+        interval = Ratio(self.ours, self.theirs).interval
+        return max(self.ours) < min(self.theirs) or (interval is not None and interval[1] < 1)
 
     def cells(self) -> list[str]:
         """The text of each column."""
-        ratio = "" if self.ratio is None else f"{digits(self.ratio)}x"
-        if self.is_even:
-            ratio = f"{NO_DIFFERENCE} ({ratio})"
         times = "x" if self.theirs else ""
         goal = "" if self.goal is None else f"{'at most ' if self.at_most else ''}{self.goal:g}{times}"
         verdict = {None: "", True: "yes", False: "no"}[self.reached]
         theirs = spread_text(self.theirs, self.unit) if self.theirs else ""
-        return [self.what, self.against, spread_text(self.ours, self.unit), theirs, ratio, goal, verdict]
+        return [self.what, self.against, spread_text(self.ours, self.unit), theirs, self.ratio_text, goal, verdict]
 
 
 def digits(value: float) -> str:

@@ -19,6 +19,8 @@ MARKS = (
     "against: runs only with --against",
     "own_server: gets a new server that nobody uses afterwards, and runs at the end",
 )
+# With more, a benchmark could reach its timeout.
+MAX_EXTRA_SECONDS = 120
 ONLY_SHORT = "--url works only for a plain `pytest bench/`, because the long comparisons empty their database"
 
 
@@ -27,6 +29,8 @@ def check_options(config: pytest.Config) -> None:
     option = config.option
     if option.rounds is not None and option.rounds < 1:
         raise pytest.UsageError(f"--rounds must be 1 or more, got {option.rounds}")
+    if not 0 <= (extra := option.extra_seconds or 0) <= MAX_EXTRA_SECONDS:
+        raise pytest.UsageError(f"--extra-seconds must be between 0 and {MAX_EXTRA_SECONDS}, got {extra}")
     if option.url is not None and (option.nodes or option.node_rtt):
         raise pytest.UsageError("--nodes and --node-rtt start their own nodes; pass either them or --url")
     if option.url is not None and is_long_run(config):

@@ -42,6 +42,7 @@ class Sizes(NamedTuple):
     plain_callers: tuple[int, ...] = (1, 8, 64)
     # On one node, and elsewhere.
     rounds: tuple[int, int] = (3, 2)
+    extra_seconds: int = 12
     factor: float = 1.0
 
     def scaled(self, messages: int, nodes: int = 1) -> int:
@@ -80,6 +81,7 @@ QUICK = Sizes(
     handled=100,
     plain_callers=(8,),
     rounds=(1, 1),
+    extra_seconds=0,
     factor=0.05,
 )
 FULL = Sizes(
@@ -90,5 +92,6 @@ FULL = Sizes(
     fleet=3.0,
     plain_callers=(1, 8, 64, 256),
     rounds=(5, 3),
+    extra_seconds=60,
     factor=3.0,
 )

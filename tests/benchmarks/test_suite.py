@@ -118,6 +118,7 @@ def test_a_first_queue_that_is_created_during_a_run_stays():
         (["--url", "{url}", "bench/test_programs.py"], "empty their database"),
         (["--url", "{url}", "--node-rtt", "5"], "start their own nodes"),
         (["--nodes", "1", "--node-rtt", "5"], "needs three nodes"),
+        (["--extra-seconds=-1"], "between 0 and 120"),
         (["--rtt", "nan"], "between 0 and 1000"),
     ],
 )

@@ -96,11 +96,11 @@ def test_a_program_has_one_rate_in_each_place(tmp_path, group):
 
 def test_other_figures_have_their_spread_and_a_column_for_each_place(tmp_path):
     results = run_of(
-        row("scale", "a claim", "few groups", [9, 11], [4, 6], "3 nodes", "ms"),
-        row("scale", "a claim", "few groups", [1, 3], [2, 2], "SQLite file", "ms"),
+        row("scale", "a claim", "few groups", [9, 11] * 10, [4, 6] * 10, "3 nodes", "ms"),
+        row("scale", "a claim", "few groups", [1, 3] * 5, [2, 2], "SQLite file", "ms"),
     )
     page, _ = written(results, tmp_path)
-    assert "| a claim | few groups | 2 ms ±50% (1x, no difference) | 10 ms ±10% (2x) |" in page
+    assert "| a claim | few groups | 2 ms ±50% (1x [0.69 to 1.5]) | 10 ms ±10% (2x) |" in page
 
 
 def test_an_older_commit_changes_nothing(tmp_path):

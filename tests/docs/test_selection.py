@@ -14,7 +14,6 @@ TEST_NAME = re.compile(r"`(\w+/\w+\.py::\w+)`")
 MAKEFILE = (ROOT / "Makefile").read_text(encoding="utf-8")
 # The folders of which `make check` runs nothing, with the reason.
 NOT_IN_CHECK = {
-    "benchmarks": "each test starts pytest or a cluster",
     "fuzz": "its tests search through many random inputs",
     "simulation": "each test starts a process that plays minutes or hours",
     "typing": "each test starts a type checker",
