@@ -94,9 +94,17 @@ def write(results: Results, root: Path) -> None:
         charts.programs(folder / "programs.svg", programs, places_of(programs))
         chart = f"![{charts.TITLE}]({folder.name}/programs.svg)"
     template = Path(__file__).with_name("page.md").read_text(encoding="utf-8")
+    distant, live = ([row for row in rows if row.group == group] for group in ("distance", "live"))
+    rows = [row for row in rows if row not in distant + live]
+    rates = by_round_trip("program, 10,000 groups", distant)
+    if distant:
+        charts.distance(folder / "distance.svg", distant)
+        rates = f"![{charts.DISTANCE_TITLE}]({folder.name}/distance.svg)\n\n{rates}"
     page = template.format(
         chart=chart,
-        programs=by_place(["program"], programs, lambda row: rate(row) + in_brackets(row)),
+        distance=rates,
+        live=by_round_trip("load", live),
+        programs=by_place(["program"], programs, lambda row: rounded(row.ours) + in_brackets(row)),
         sections="\n\n".join(filter(None, sections(results, rows, folder))),
         run=the_run(results),
     )
@@ -111,9 +119,9 @@ def places_of(rows: list[Row]) -> list[str]:
     return [place for place in PLACES if any(row.server == place for row in rows)]
 
 
-def rate(row: Row) -> str:
-    """Return rqfast's rate, rounded to three digits."""
-    return digits(float(f"{median(row.ours):.3g}"))
+def rounded(rounds: list[float]) -> str:
+    """Return the median, rounded to three digits."""
+    return digits(float(f"{median(rounds):.3g}"))
 
 
 def in_brackets(row: Row) -> str:
@@ -138,13 +146,24 @@ def by_place(heading: list[str], rows: list[Row], cell: Callable[[Row], str]) ->
     return table([*heading, *places], ([*key, *(of.get(place, "") for place in places)] for key, of in lines.items()))
 
 
+def by_round_trip(heading: str, rows: list[Row]) -> str:
+    """Return a table with a column for each round trip, and the figures of both sides in each cell."""
+    places = dict.fromkeys(row.server for row in sorted(rows, key=charts.round_trip))
+    lines: dict[str, dict[str, str]] = {}
+    for row in rows:
+        figures = " / ".join(rounded(side) for side in (row.ours, row.theirs) if side)
+        lines.setdefault(row.what, {})[row.server] = figures + in_brackets(row)
+    cells = ([what, *(of.get(place, "") for place in places)] for what, of in lines.items())
+    return table([heading, *(f"at {place}" for place in places)], cells) if rows else "This run did not measure them."
+
+
 def headline(rows: list[Row]) -> str:
     """Return the README's table: a few ordinary programs, and a comparison that rqfast loses."""
     programs = [row for row in rows if row.group == "programs"]
     places = places_of(programs)
     lines = []
     for what, title in README_ROWS.items():
-        if rates := {row.server: rate(row) + in_brackets(row) for row in programs if row.what == what}:
+        if rates := {row.server: rounded(row.ours) + in_brackets(row) for row in programs if row.what == what}:
             lines.append([title, *(rates.get(place, "") for place in places)])
     text = "Messages per second, in a file and on rqlite, with events of about 60 bytes."
     if any(row.ratio for row in programs):

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack
 from functools import partial
-from importlib.util import find_spec
 
 import pytest
 
 from .harness.compare import Comparison
 from .harness.launch import Program
-from .harness.measure import Cost
 from .harness.older import Older
 from .harness.report import Report
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .peers.redis_streams import RedisStreams
 from .programs import deep_groups
-from .test_peers import available
+from .test_peers import has_redis, on_redis
 
 pytestmark = [pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
@@ -52,19 +49,12 @@ def test_runs(
 
 
 def test_batches(comparison: Comparison, server: Server, report: Report, sizes: Sizes) -> None:
-    def on_redis() -> Cost:
-        # A new server for each round. A used one would rewrite its growing log during a round.
-        with ExitStack() as stack:
-            options = {"address": available(stack, report, (RedisStreams,))[RedisStreams], "batch": BATCH}
-            return Program(deep_groups.consume_stream, MESSAGES, options, BATCH_GROUPS, drains=False).run(server, sizes)
-
-    with ExitStack() as stack:
-        if not available(stack, report, (RedisStreams,)):
-            pytest.skip(f"Redis Streams is {report.machine[RedisStreams.name]}")
-    if find_spec("hiredis") is None:
-        pytest.skip("Redis Streams is not measured: hiredis is not installed, and its client is slow without it")
+    if not has_redis(report):
+        pytest.skip("this needs redis-server, redis and hiredis")
+    reader = Program(deep_groups.consume_stream, MESSAGES, {"batch": BATCH}, BATCH_GROUPS)
     program = Program(deep_groups.consume_batches, MESSAGES, {"batch": BATCH, "run": BATCH}, BATCH_GROUPS)
-    with comparison.of({"new": partial(program.run, server, sizes), "redis": on_redis}):
+    sides = {"new": partial(program.run, server, sizes), "redis": partial(on_redis, reader, server, sizes, report)}
+    with comparison.of(sides):
         what = f"events of 200 bytes: a worker with `batch={BATCH}, run={BATCH}`, {BATCH_GROUPS} groups"
         comparison.add_program(what, "new")
         against = f"{RedisStreams.name}, {BATCH} at once"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from functools import partial
 
 import pytest
@@ -26,7 +27,6 @@ pytestmark = [
     pytest.mark.full,
     pytest.mark.only(1),
     pytest.mark.own_server,
-    pytest.mark.skipif(find_rqlited() is None, reason=NO_SERVER),
     pytest.mark.parametrize("round_trip", ROUND_TRIPS, ids="at_{}ms".format),
 ]
 
@@ -48,13 +48,20 @@ RANDOM_CALLS = Program(distance.publish_at_random, 500, {"rate": 200}, groups=10
 MEDIAN = "median of a call"
 
 
-@pytest.fixture
-def server(current_server: CurrentServer, round_trip: int) -> Iterator[Server]:
-    """A new node that advertises its relay, so that the programs can keep their default options."""
+def distant(current_server: CurrentServer, nodes: int, delays: Delays) -> AbstractContextManager[Server]:
+    """Run new nodes that advertise their relays, so that the programs can keep their default options."""
+    if find_rqlited() is None:
+        pytest.skip(NO_SERVER)
     if any(current_server.delays):
         pytest.skip("these benchmarks set their own round trips; leave out --rtt")
     current_server.close()
-    with running(1, delays=Delays(round_trip, 0)) as server:
+    return running(nodes, delays=delays)
+
+
+@pytest.fixture
+def server(current_server: CurrentServer, round_trip: int) -> Iterator[Server]:
+    """A node at this distance."""
+    with distant(current_server, 1, Delays(round_trip, 0)) as server:
         yield server
 
 

@@ -6,16 +6,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster import NO_SERVER, find_rqlited
-
 from .harness.compare import RQFAST, Comparison
 from .harness.launch import Program
 from .harness.link import Delays
 from .harness.older import Older
-from .harness.servers import CurrentServer, Server, running
+from .harness.servers import CurrentServer, Server
 from .harness.sizes import Sizes
 from .programs import distance
-from .test_distance import BASELINE, sides_of
+from .test_distance import BASELINE, distant, sides_of
 
 # The title of each place, its nodes and its round trips.
 PLACES = {
@@ -38,19 +36,15 @@ pytestmark = [
     pytest.mark.full,
     pytest.mark.only(1),
     pytest.mark.own_server,
-    pytest.mark.skipif(find_rqlited() is None, reason=NO_SERVER),
     pytest.mark.parametrize("place", PLACES),
 ]
 
 
 @pytest.fixture
 def server(current_server: CurrentServer, place: str) -> Iterator[Server]:
-    """New nodes that advertise their relays, so that the programs can keep their default options."""
-    if any(current_server.delays):
-        pytest.skip("these benchmarks set their own round trips; leave out --rtt")
-    current_server.close()
+    """The nodes of this place."""
     _, nodes, delays = PLACES[place]
-    with running(nodes, delays=delays) as server:
+    with distant(current_server, nodes, delays) as server:
         yield server
 
 

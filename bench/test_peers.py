@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from importlib.util import find_spec
 from operator import itemgetter
 
 import pytest
 
 from .harness.compare import PER_SECOND
-from .harness.machine import SERVER_CORE, cores
+from .harness.launch import Program
+from .harness.link import Delays, Links
+from .harness.machine import SERVER_CORE, cores, on_all_cores
+from .harness.measure import Cost
 from .harness.report import Report, Row
 from .harness.rounds import Pair, schedule
 from .harness.servers import Server
@@ -46,6 +51,25 @@ def available(stack: ExitStack, report: Report, peers: tuple[type[Peer], ...]) -
             report.machine[peer.name] = "; ".join(filter(None, [version, peer.durable("FULL"), peer.cannot]))
             addresses[peer] = address
     return addresses
+
+
+def has_redis(report: Report) -> bool:
+    """Return whether Redis and its fast parser are installed. The report names what is missing."""
+    if find_spec("hiredis") is None:
+        report.machine["hiredis"] = "not installed, so programs that need a fast Redis client were not measured"
+        return False
+    with ExitStack() as stack:
+        return bool(available(stack, report, (redis_streams.RedisStreams,)))
+
+
+def on_redis(program: Program, server: Server, sizes: Sizes, report: Report, round_trip: float = 0) -> Cost:
+    """Run a program with the `url` of a new Redis server. A used one would rewrite its growing log meanwhile."""
+    with ExitStack() as stack, closing(Links(Delays(round_trip, 0))) as links:
+        [address] = available(stack, report, (redis_streams.RedisStreams,)).values()
+        # A relay for many connections would take much of the client's core.
+        with on_all_cores():
+            url = links.url(f"redis://{address}")
+        return replace(program, options=program.options | {"url": url}, drains=False).run(server, sizes)
 
 
 @pytest.mark.parametrize(

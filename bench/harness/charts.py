@@ -11,6 +11,7 @@ from statistics import median
 from .report import Row
 
 TITLE = "Messages per second of the ordinary programs, on a logarithmic scale"
+DISTANCE_TITLE = "Messages per second against the round-trip time, on a logarithmic scale"
 # The chart has its own white card, so that it looks the same on a light and on a dark page.
 STYLE = """
   text { font: 13px "DejaVu Sans", Verdana, Arial, sans-serif; fill: #1f2533 }
@@ -20,12 +21,16 @@ STYLE = """
   .stripe { fill: #f3f5fa }
   .grid { stroke: #d5d9e0 }
   .gap { stroke: #8a94a8; stroke-width: 1.5 }
+  .axis { font-size: 11px; fill: #4a5266; text-anchor: end }
+  polyline.ours { fill: none; stroke: #1f5fa8; stroke-width: 2 }
   .ours { fill: #1f5fa8 }
   .theirs { fill: none; stroke: #c2660a; stroke-width: 2 }
 """
 # In pixels: the margin, the width of a letter, the width of a place and the gap before it, and the height of a row.
 MARGIN, LETTER, PANEL, GAP, LINE = 16, 7, 170, 36, 24
 TOP = 92
+# The width and height of a panel with lines, and the room for the labels of its axis.
+PLOT, AXIS = 230, 52
 
 COLOURS = {"rqfast": "#1f5fa8", "bare": "#c77a1e", "httpx": "#7a7a7a"}
 MARKS = {"rqfast": "o", "bare": "s", "httpx": "^"}
@@ -37,9 +42,7 @@ Curve = Mapping[str, float]
 def programs(path: Path, rows: Sequence[Row], places: Sequence[str]) -> None:
     """Draw a line per program and a panel per place, with a dot for rqfast and a ring for the other side."""
     titles = list(dict.fromkeys(row.what for row in rows))
-    powers = [log10(median(side)) for row in rows for side in (row.ours, row.theirs) if side]
-    low = floor(min(powers))
-    high = max(ceil(max(powers)), low + 1)
+    low, high = _powers(rows)
     left = MARGIN + LETTER * max(len(title.replace("`", "")) for title in titles)
     width, bottom = max(left + len(places) * (GAP + PANEL) + 2 * MARGIN, 640), TOP + LINE * len(titles)
     height = bottom + 2 * MARGIN
@@ -50,22 +53,15 @@ def programs(path: Path, rows: Sequence[Row], places: Sequence[str]) -> None:
     def y_of(title: str) -> int:
         return TOP + LINE * titles.index(title) + LINE // 2
 
-    parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" height="{height}">',
-        f"<title>{TITLE}</title>\n<style>{STYLE}</style>",
-        f'<rect class="card" x="0.5" y="0.5" width="{width - 1}" height="{height - 1}" rx="8"/>',
-        _text(MARGIN, 28, TITLE, "head"),
-        _dot(MARGIN + 6, 48, "ours") + _text(MARGIN + 18, 52, "rqfast"),
-        _dot(MARGIN + 90, 48, "theirs") + _text(MARGIN + 102, 52, "pure-Python transport, which needs rqlite"),
-    ]
+    parts = _card(width, height, TITLE, "pure-Python transport, which needs rqlite")
     for title in titles[::2]:
         parts.append(f'<rect class="stripe" x="1" y="{y_of(title) - LINE // 2}" width="{width - 2}" height="{LINE}"/>')
     parts += [_text(MARGIN, y_of(title) + 4, title.replace("`", "")) for title in titles]
     for place in places:
         parts.append(_text(x_of(place, low), TOP - 10, place, "head"))
         for power in range(low, high + 1):
-            x, label = x_of(place, power), f"{10 ** (power % 3)}{' kM'[power // 3]}" if power >= 0 else ""
-            parts.append(f'<path class="grid" d="M{x} {TOP}V{bottom}"/>' + _text(x, bottom + 16, label.strip(), "tick"))
+            x = x_of(place, power)
+            parts.append(f'<path class="grid" d="M{x} {TOP}V{bottom}"/>' + _text(x, bottom + 16, _label(power), "tick"))
     for row in rows:
         x, y = x_of(row.server, log10(median(row.ours))), y_of(row.what)
         if row.theirs:
@@ -73,6 +69,67 @@ def programs(path: Path, rows: Sequence[Row], places: Sequence[str]) -> None:
             parts.append(f'<path class="gap" d="M{other} {y}H{x}"/>' + _dot(other, y, "theirs"))
         parts.append(_dot(x, y, "ours"))
     path.write_text("\n".join([*parts, "</svg>\n"]), encoding="utf-8")
+
+
+def distance(path: Path, rows: Sequence[Row]) -> None:
+    """Draw a panel per program, with a line for each side. The place of a row is its round trip, such as "20 ms"."""
+    titles = list(dict.fromkeys(row.what for row in rows))
+    trips = sorted({round_trip(row) for row in rows})
+    low, high = _powers(rows)
+    bottom = TOP + PLOT
+    width = max(len(titles) * (AXIS + PLOT) + 2 * MARGIN, 640)
+
+    def x_of(title: str, trip: int) -> int:
+        return round(AXIS + titles.index(title) * (AXIS + PLOT) + trip / max(1, trips[-1]) * PLOT)
+
+    def y_of(power: float) -> int:
+        return round(bottom - (power - low) / (high - low) * PLOT)
+
+    parts = _card(width, bottom + 3 * MARGIN, DISTANCE_TITLE, max(row.against for row in rows))
+    for title in titles:
+        left = x_of(title, 0)
+        parts.append(_text(left, TOP - 12, title.replace("`", ""), "head"))
+        parts.append(_text(left + PLOT // 2, bottom + 34, "round trip, ms", "tick"))
+        for power in range(low, high + 1):
+            y = y_of(power)
+            parts.append(f'<path class="grid" d="M{left} {y}h{PLOT}"/>' + _text(left - 9, y + 4, _label(power), "axis"))
+        for trip in trips:
+            x = x_of(title, trip)
+            parts.append(f'<path class="grid" d="M{x} {TOP}V{bottom}"/>' + _text(x, bottom + 18, str(trip), "tick"))
+        for side in ("theirs", "ours"):
+            rates = sorted((round_trip(row), getattr(row, side)) for row in rows if row.what == title)
+            points = [(x_of(title, trip), y_of(log10(median(rounds)))) for trip, rounds in rates if rounds]
+            line = " ".join(f"{x},{y}" for x, y in points)
+            parts += [f'<polyline class="{side}" points="{line}"/>', *(_dot(x, y, side) for x, y in points)]
+    path.write_text("\n".join([*parts, "</svg>\n"]), encoding="utf-8")
+
+
+def round_trip(row: Row) -> int:
+    """Return the milliseconds in the name of a row's place."""
+    return int(row.server.removesuffix(" ms"))
+
+
+def _powers(rows: Sequence[Row]) -> tuple[int, int]:
+    """Return the powers of ten below and above all rates."""
+    powers = [log10(median(side)) for row in rows for side in (row.ours, row.theirs) if side]
+    low = floor(min(powers))
+    return low, max(ceil(max(powers)), low + 1)
+
+
+def _label(power: int) -> str:
+    return f"{10 ** (power % 3)}{' kM'[power // 3]}".strip() if power >= 0 else ""
+
+
+def _card(width: int, height: int, title: str, other: str) -> list[str]:
+    """Return the start of a chart, with its title and legend."""
+    return [
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" height="{height}">',
+        f"<title>{title}</title>\n<style>{STYLE}</style>",
+        f'<rect class="card" x="0.5" y="0.5" width="{width - 1}" height="{height - 1}" rx="8"/>',
+        _text(MARGIN, 28, title, "head"),
+        _dot(MARGIN + 6, 48, "ours") + _text(MARGIN + 18, 52, "rqfast"),
+        other and _dot(MARGIN + 90, 48, "theirs") + _text(MARGIN + 102, 52, other),
+    ]
 
 
 def _text(x: int, y: int, text: str, kind: str = "label") -> str:

@@ -47,7 +47,7 @@ class Links:
         self._addresses: dict[tuple[str, int], str] = {}
 
     def url(self, url: str) -> str:
-        """Return the URL at which a client reaches a node."""
+        """Return the URL at which a client reaches a server."""
         if not any(self._client):
             return url
         parts = urlsplit(url)

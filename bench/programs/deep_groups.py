@@ -75,11 +75,11 @@ def consume_batches(job: Job, **options: Any) -> None:
         worker.run()
 
 
-async def consume_stream(job: Job, address: str, batch: int) -> None:
+async def consume_stream(job: Job, url: str, batch: int) -> None:
     """Read, decode and acknowledge many orders at once. One reader of one stream keeps the order of all groups."""
     from redis.asyncio import Redis
 
-    async with Redis.from_url(f"redis://{address}", protocol=2) as redis:
+    async with Redis.from_url(url, protocol=2) as redis:
         await redis.xgroup_create(STREAM, READERS, mkstream=True)
         pipeline = redis.pipeline(transaction=False)
         for _, order in orders(job):

@@ -19,14 +19,19 @@ from .workers import CAP
 WARM_UP = 2.0
 
 
-def _produce(job: Job, rate: float, start: float) -> None:
-    """Publish each message with its planned time, so that a producer that falls behind hides nothing."""
+def paced(job: Job, rate: float, start: float) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield each message when it is due. It has its planned time, so a producer that falls behind hides nothing."""
     dice, due = random.Random(0), start
+    for group, event in job.rows():
+        due += dice.expovariate(rate)
+        time.sleep(max(0.0, due - time.time()))
+        yield group, event | {"planned": due}
+
+
+def _produce(job: Job, rate: float, start: float) -> None:
     with rqfast.connect(job.url) as queue:
-        for group, event in job.rows():
-            due += dice.expovariate(rate)
-            time.sleep(max(0.0, due - time.time()))
-            queue.publish_soon(group, event | {"planned": due})
+        for group, event in paced(job, rate, start):
+            queue.publish_soon(group, event)
 
 
 def _import(url: str, count: Any) -> None:
@@ -41,8 +46,8 @@ def _import(url: str, count: Any) -> None:
         queue.publish_many(rows())
 
 
-async def consume_live(job: Job, rate: float, has_import: bool = False) -> None:
-    """Record the delay from `publish_soon` to the handler, for `rate` messages a second."""
+async def consume_live(job: Job, rate: float, has_import: bool = False, skip: int = 0) -> None:
+    """Record the delay from `publish_soon` to the handler, for `rate` messages a second, after the first `skip`."""
     worker, context = rqfast.Worker(job.url), multiprocessing.get_context("spawn")
 
     @worker.subscriber(prefix=PREFIX, **CAP)
@@ -67,3 +72,4 @@ async def consume_live(job: Job, rate: float, has_import: bool = False) -> None:
         job.imported = imported.value - before
         importer.kill()
     producer.join()
+    del job.latencies[:skip]

@@ -103,6 +103,24 @@ def test_other_figures_have_their_spread_and_a_column_for_each_place(tmp_path):
     assert "| a claim | few groups | 2 ms ±50% (1x [0.69 to 1.5]) | 10 ms ±10% (2x) |" in page
 
 
+def test_rates_and_delays_at_a_distance_stand_next_to_those_of_redis(tmp_path):
+    results = run_of(
+        row("distance", WORKER, "Redis", [1000], [10_000], "80 ms"),
+        row("distance", WORKER, "Redis", [10_000], [100_000], "0 ms"),
+        row("distance", WORKER, "", [5000], [], "8 ms"),
+        row("live", "median delay", "Redis", [60], [30], "20 ms", "ms"),
+    )
+    page, _ = written(results, tmp_path)
+
+    assert f"| {WORKER} | 10,000 / 100,000 (0.1x) | 5,000 | 1,000 / 10,000 (0.1x) |" in page
+    assert "| at 0 ms | at 8 ms | at 80 ms |" in page and "| median delay | 60 / 30 (2x) |" in page
+    (file,) = re.findall(r"!\[.+\]\((.+)\)", page)
+    chart = ElementTree.parse(tmp_path / "docs" / file).getroot()
+    assert {WORKER, "Redis", "80", "1k", "100k"} <= {text.text for text in chart.iter(f"{SVG}text")}
+    lines = {line.get("class"): line.get("points") for line in chart.iter(f"{SVG}polyline")}
+    assert lines == {"theirs": "52,92 282,207", "ours": "52,207 75,242 282,322"}
+
+
 def test_an_older_commit_changes_nothing(tmp_path):
     loop = program(LOOP, Cost(200, 1.0), [100])
     assert written(run_of(loop, row("older", LOOP, "60f7fc7", [200], [900])), tmp_path) == written(
