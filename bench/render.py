@@ -60,7 +60,8 @@ OWN_RATES = ("runs", "import", "tables", "own statements", "harel")
 ONLY_RATIOS = ("latency",)
 NOTES = {
     "peers": "Each figure is rqfast's rate divided by that of the other queue. Below 1x, rqfast is slower. Every queue "
-    "syncs a message\nto disk before it confirms it. The other servers always run alone, also against three nodes. "
+    "syncs a message\nto disk before it confirms it. The other servers always run alone, also against three nodes.\n"
+    "Each column measures both sides again, so its ratios do not give another queue's rate from the first table. "
     "[The run](#the-run) lists\ntheir versions and settings, and what they lack.",
     "import": "The time of `rqfast publish` begins when the queue is open. Frames and tables are in memory before the "
     "time begins.",
@@ -73,6 +74,8 @@ NOTES = {
     "publish": "*raw* (`bench/sides/raw.py`) sends ready-made requests over plain sockets. *httpx* is the pure-Python "
     "transport with tasks.",
 }
+# The runs of bench/disk.py take as long as all others together, so their results are kept as text.
+NODE_DISK = Path(__file__).with_name("disk.md").read_text(encoding="utf-8").strip()
 # The axes of each kind of chart, and the factor for its values.
 CHARTS = {
     "throughput": ("calls in flight", "messages per second", 1.0),
@@ -174,8 +177,9 @@ def headline(rows: list[Row]) -> str:
         cells = {row.server: f"{row.ratio_text} as fast as {name_of(row)}" for row in weakest[::-1]}
         lines.append([f"{label} {weakest[0].what}", *(cells.get(place, "") for place in places)])
         if weakest[0].group == "peers":
-            text += " The last row is from separate runs against other queues. They\n"
-            text += "also sync each message to disk, but keep only one copy."
+            text += " Each cell of the last row is from its own run, in which both\n"
+            text += "sides were measured again. So its ratio does not apply to the rates above. "
+            text += "The other queues also sync each message to\ndisk, but keep only one copy."
     if any("x [" in cell for line in lines for cell in line):
         text += "\nSquare brackets hold the 90% confidence interval of a noisy ratio."
     return f"{text}\n\n{table(['program', *places], lines)}"
@@ -211,6 +215,8 @@ def sections(results: Results, rows: list[Row], folder: Path) -> Iterator[str]:
         yield by_place(["work", "against"] if any(row.against for row in shown) else ["work"], shown, figure)
         for group in groups:
             yield from draw(results, group, folder)
+        if "sizing" in groups:
+            yield NODE_DISK
     yield from costs([row for row in rows if row.group == "programs" and row.server == "1 node"])
 
 

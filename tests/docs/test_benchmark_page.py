@@ -87,6 +87,8 @@ def test_a_program_has_one_rate_in_each_place(tmp_path, group):
     results = run_of(program(WORKER, Cost(3420, 1.0), []), row(group, what, WORKER, [7482], [3741]))
     page, _ = written(results, tmp_path)
 
+    assert (render.NODE_DISK in page) == (group == "sizing")
+    page = page.replace(render.NODE_DISK, "")
     rates = re.findall(r"\d,\d\d\d", "\n".join(line for line in page.splitlines() if line.startswith("|")))
     if what == WORKER:
         assert rates == ["3,420"] and f"| {WORKER} | {WORKER} | 2x |" in page
@@ -165,4 +167,4 @@ def test_the_readme_calls_only_a_measured_loss_a_loss(tmp_path, legacy, peers, l
     others = [row("peers", what, name, [100], theirs) for what, name, theirs in peers]
     _, readme = written(run_of(program(LOOP, Cost(200, 1.0), legacy), *others), tmp_path)
     assert readme.endswith(f"| {last} |\n\n")
-    assert ("other queues" in readme) == ("Redis" in last)
+    assert ("other queues" in readme) == ("does not apply to the rates above" in readme) == ("Redis" in last)
