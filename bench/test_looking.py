@@ -7,7 +7,6 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -18,10 +17,12 @@ import rqfast
 from rqfast.testing import Clock
 from rqfast.transport.backlogs import count_backlogs
 
-from .harness.claims import MS, WARM, add_claims
+from .harness.claims import MS, WARM, add_claims, blocks_of, in_turn
 from .harness.launch import CURRENT, ROOT
 from .harness.older import Older
+from .harness.ratio import Ratio
 from .harness.report import Report, Row
+from .harness.rounds import schedule
 from .harness.servers import Server
 from .harness.sizes import Sizes
 
@@ -47,15 +48,6 @@ def look(source: Path, server: Server, clock: Clock, what: str) -> tuple[float, 
     output = subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(source)})
     seconds, figures = json.loads(output)
     return seconds * MS, figures
-
-
-def in_turn(count: int, *calls: Callable[[], float]) -> list[list[float]]:
-    """Return the results of each call, without those of the first rounds."""
-    sides: list[tuple[Callable[[], float], list[float]]] = [(call, []) for call in calls]
-    for n in range(WARM + count):
-        for call, times in sides[::-1] if n % 2 else sides:
-            times.append(call())
-    return [times[WARM:] for _, times in sides]
 
 
 def first_page(queue: Queue) -> float:
@@ -165,11 +157,11 @@ def test_subscriptions(server: Server, report: Report, sizes: Sizes, rounds: int
         queue.publish_many(
             (f"{'search' if n % 2 else 'billing'}/{n % groups}", n, 0 if n % 100 else 3) for n in range(messages)
         )
-        for _ in range(rounds):
+        for _ in schedule.rounds(rounds, lambda: [Ratio(blocks_of(beside), blocks_of(alone))]):
             milliseconds, backlogs = look(CURRENT, server, clock, "subscriptions")
             assert (backlogs["all"], backlogs["search"], backlogs["urgent"]) == (messages, messages / 2, messages / 100)
             times.append(milliseconds)
-            alone += [claim_a_mail(queue, clock) for _ in range(WARM + sizes.claims)][WARM:]
+            alone.extend([claim_a_mail(queue, clock) for _ in range(WARM + sizes.claims)][WARM:])
             counting = pool.submit(count_backlogs, queue)
             beside.append(claim_a_mail(queue, clock))
             while not counting.done():
