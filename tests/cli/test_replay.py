@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import signal
+import subprocess
 from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
 
 import rqfast
-from tests.cli.command import call, rqfast_command
+from rqfast.devserver import DevServer
+from tests.cli.command import COMMAND, call, environment, rqfast_command
 from tests.contract.views import Clock
+from tests.proxy import Proxy, contains
 
 START = datetime.now(UTC).replace(microsecond=0) - timedelta(hours=30)
 
@@ -20,7 +24,7 @@ def hour(n):
 @pytest.fixture
 def command(place):
     """Runs commands on a queue that has handled a message of each group 30, 20 and 10 hours ago."""
-    clock = Clock(START.timestamp())
+    clock = Clock(START.timestamp() + 0.5)
     assert call("queues", "drop", place.name, "--yes", "--url", place.url).ok
     with rqfast.connect(place.url, queue=place.name, clock=clock) as queue:
         queue.keep_history(timedelta(days=7))
@@ -51,13 +55,46 @@ def test_replay_shows_the_number_and_asks(command):
     words = ["replay", "--prefix", "billing/", "--since", hour(5), "--until", hour(25)]
     assert "use --yes" in command(*words).err
     refused = command(*words, stdin=b"n\n", on_terminal=True)
-    assert refused.status == 1 and "Replay 4 messages of the groups billing/*" in refused.err
+    assert refused.status == 1 and "Replay 4 messages of the groups with the prefix billing/" in refused.err
     assert groups_of(command("groups", "--json")) == []
     assert "Moved 4 messages" in command(*words, stdin=b"y\n", on_terminal=True).out
     assert command(*words).ok.out.startswith("Nothing to replay.")
     assert command("replay", "search/7", *words[3:], "--yes", "--json").ok.json[0]["replayed"] == 2
     assert groups_of(command("groups", "--json", "--prefix", "billing/")) == ["billing/7", "billing/8"]
     assert command("groups", "--prefix", "mail/").ok.lines == ["No groups with this prefix."]
+
+
+def test_a_time_that_the_history_shows_includes_its_messages(command):
+    period = ["--since", hour(10), "--until", hour(10), "--yes"]
+    assert "use --prefix" in command("replay", "billing/", *period).out
+    assert "no wildcard" in command("replay", "--prefix", "billing/*", *period).out
+    assert command("replay", "--prefix", "billing/", *period).out.startswith("Moved 2 messages")
+
+
+@pytest.fixture
+def dev_server():
+    with DevServer() as server:
+        yield server
+
+
+@pytest.mark.slow
+def test_after_ctrl_c_the_count_includes_the_step_in_flight(dev_server, folder):
+    port = int(dev_server.url.rpartition(":")[2])
+    with rqfast.connect(dev_server.url, queue="interrupted") as queue, Proxy("127.0.0.1", port) as proxy:
+        queue.keep_history(3600)
+        queue.publish_many((f"g{n}", n) for n in range(2500))
+        while leases := queue.claim_many(limit=1000):
+            queue.ack_many(leases)
+        step = proxy.delay(0.2, contains("rest of a replay"))
+        proxy.stall(step.match, delivered=False, count=None)  # The command cannot finish before the signal.
+        words = ["replay", "--since", hour(0), "--until", hour(99), "--yes", "--url", proxy.url, "-q", "interrupted"]
+        variables = environment(folder) | {"RQFAST_DISCOVER": "0"}
+        with subprocess.Popen([*COMMAND, *words], env=variables, stderr=subprocess.PIPE, text=True) as process:
+            first = proxy.wait_seen(step.match, timeout=60)[0]
+            process.send_signal(signal.SIGINT)
+            errors = process.communicate()[1]
+        proxy.wait_for(lambda: first.status is not None, "the end of the step")
+        assert f"interrupted; {2500 - queue.stats().messages:,} messages are left" in errors
 
 
 def test_replay_warns_once_about_a_short_history_and_needs_one(command, place, folder):
@@ -75,7 +112,7 @@ def test_replay_warns_once_about_a_short_history_and_needs_one(command, place, f
         (["replay", "--since", "2027-01-01"], "--until"),
         # A repetition would mean another period.
         (["replay", "--since", "2h", "--until", "2027-01-01"], "--since must be a date and time"),
-        (["replay", "--since", "2027-01-02", "--until", "2027-01-01"], "--since must not be after --until"),
+        (["replay", "--since", "2027-01-02", "--until", "2027-01-01"], "--since must be before --until"),
         (["replay", "a", "--prefix", "a", "--since", "2027-01-01", "--until", "2027-01-02"], "not both"),
         (["history", "--since", "1798011200"], "or an age such as 2h"),
         (["history", "--until", "99999999w"], "--until must be"),

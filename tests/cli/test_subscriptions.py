@@ -119,6 +119,13 @@ def test_the_commands_name_a_pause(place, queue, run):
     assert "ubscription" not in run("stats").out
 
 
+def test_a_pause_names_the_subscriptions_that_still_take_its_messages(place, queue, run):
+    with reporting(place.url, queue, BILLING | {"audit": {}, "search": {"prefix": "search/"}}):
+        lines = run("pause", "--subscription", "billing").lines
+    run("resume", "--subscription", "billing")
+    assert lines[1:] == ["Subscription 'audit' still serves some of its groups."]
+
+
 def test_top_names_a_pause(place, queue, run):
     from rqfast.cli.top.data import TopPoller
     from rqfast.cli.top.screen import View, draw
@@ -136,7 +143,8 @@ def test_mistakes_are_named(place, queue, run):
     assert "Did you mean 'billing'?" in run("pause", "--subscription", "biling").out
     assert listed(run, "paused", "backlog") == {"biling": (True, None), "billing": (False, 0)}
     run("resume", "--subscription", "biling")
-    assert "--subscription billing" in run("pause", "billing").out
+    for meant in ("billing", "billing/"):
+        assert "--subscription billing" in run("pause", meant).out
     assert call("pause", "g", "--subscription", "billing", *place.options).status == 2
     assert "subscription must have 1 to" in call("pause", "--subscription", "", *place.options).err
     assert listed(run, "paused") == {"billing": (False,)} and not queue.stats().queue_paused

@@ -29,10 +29,10 @@ def pause(
         queue = name_of(transport)
         transport.pause(group)
         is_empty = group is not None and not json and not transport.peek(group, 1)
-        namesakes = [one.name for one in read_subscriptions(transport) if one.name == group] if is_empty else []
+        namesakes = [one.name for one in read_subscriptions(transport) if one.is_called(group)] if is_empty else []
     note = " (it has no messages)" if is_empty else ""
     text = f"Paused {describe_target(group, queue)}{note}. To resume: {suggest_command(queue, 'resume', group=group)}"
     if namesakes:
         command = suggest_subscription(queue, "pause", namesakes[0])
-        text += f"\nTo pause the subscription of this name: {command}"
+        text += f"\nTo pause the whole subscription: {command}"
     print_result(json, {"paused": group, "queue": queue or ""}, text)

@@ -44,7 +44,7 @@ def purge(
         queue = name_of(transport)
         up_to = OperatorApi(transport).last_seq()
         confirmed = confirm_or_exit(lambda: _question(transport, group, queue, history, up_to), yes)
-        with progress_of("Deleting", "message", lambda: transport.stats().messages, "still in the queue"):
+        with progress_of(transport, "Deleting", "message", lambda: transport.stats().messages, "still in the queue"):
             deleted = transport.purge(group, everything=group is None, history=history, up_to=up_to) if confirmed else 0
     print_result(json, {"purged": deleted, "queue": queue or ""}, f"Deleted {count(deleted, 'message')}.")
 

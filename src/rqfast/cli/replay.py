@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from ..text import count, describe_queue, escape_control_characters, timestamp
+from ..transport.operator_api import OperatorApi
 from ..transport.replay import Replay
 from .common.console import print_result
 from .common.database import name_of, open_queue
@@ -42,15 +43,25 @@ def replay(
         queue = name_of(transport)
         target = describe_target(group, queue)
         if prefix:
-            target = f"the groups {escape_control_characters(prefix)}* of {describe_queue(queue)}"
+            target = f"the groups with the prefix {escape_control_characters(prefix)} in {describe_queue(queue)}"
         call = Replay(transport._admin, group, prefix, start, end)
         transport._read(call.check())
         total = transport._read(call.count())
         if total and confirm_or_exit(lambda: f"Replay {count(total, 'message')} of {target}, {period}?", yes):
-            where = "left; repeat the command to replay them"
-            with progress_of("Replaying", "message", lambda: transport._read(call.count()), where):
+            where = "left; repeat the command now, or newer messages are handled before them"
+            with progress_of(transport, "Replaying", "message", lambda: transport._read(call.count()), where):
                 transport._replay(call)
+        hint = "" if total else _hint(OperatorApi(transport), group, prefix)
     text = f"Moved {count(call.moved, 'message')} back to the queue, {period}."
     if not total:
-        text = f"Nothing to replay. The history of {target} has no message left that was {period}."
+        text = f"Nothing to replay. The history of {target} has no message left that was {period}.{hint}"
     print_result(json, {"replayed": call.moved, "queue": queue or ""}, text)
+
+
+def _hint(api: OperatorApi, group: str | None, prefix: str | None) -> str:
+    """Name the usual mistakes that select no message."""
+    if (group or prefix or "").endswith("*"):
+        return " A * is no wildcard. Use --prefix without it."
+    if group and group[-1] in "/:-_." and api.history(None, group, None, None, 1):
+        return " For all groups that begin with this name, use --prefix."
+    return ""

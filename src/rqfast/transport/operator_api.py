@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, NamedTuple
 
@@ -56,6 +56,10 @@ class OperatorApi:
     def last_seq(self) -> int:
         """Return the id of the last published message."""
         return int(self._rows("seq_given")[0][0])
+
+    def wait_for_writes(self) -> None:
+        """Wait for the requests in flight. That of an interrupted call is still applied."""
+        self._transport._read(replace(self._admin._query(list, ["seq_given"]), follows_writes=True))
 
     def count_messages(self, groups: Sequence[str], up_to: int) -> int:
         """Count the messages of some groups up to an id."""

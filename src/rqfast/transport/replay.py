@@ -97,8 +97,8 @@ class Replay:
             )
         if start > self._since + 2 * ROUNDING:
             log.warning(
-                "the history begins at %s UTC, which is after since; messages that were handled earlier cannot be "
-                "replayed", timestamp(start),
+                "the history begins at %s UTC, after the start of the period (since); messages that were handled "
+                "earlier cannot be replayed", timestamp(start),
             )  # fmt: skip
         ahead = self._admin._now() - self._admin._time_of_day()
         if abs(ahead) > TOLERANCE:

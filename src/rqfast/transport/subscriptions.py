@@ -7,6 +7,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import product
 from typing import Any, NamedTuple
 
 import orjson
@@ -50,6 +51,16 @@ class KnownSubscription:
     selections: Sequence[Selection]
     workers: int
     paused: bool
+
+    def is_called(self, text: str | None) -> bool:
+        """Return whether this is its name or one of its prefixes."""
+        prefixes = [one.groups.prefix for one in self.selections if one.groups]
+        return text is not None and text in (self.name, *prefixes)
+
+    def overlaps(self, other: KnownSubscription) -> bool:
+        """Return whether both are known to serve some group."""
+        pairs = product(self.selections, other.selections)
+        return any(mine.groups and theirs.groups and mine.groups.overlaps(theirs.groups) for mine, theirs in pairs)
 
     def matches(self, group: GroupInfo) -> bool:
         """Return whether it is known to serve this group."""

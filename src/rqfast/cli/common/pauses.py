@@ -41,9 +41,9 @@ def describe_pauses(
     """
 
     def is_relevant(one: KnownSubscription) -> bool:
-        if groups is None or not one.selections or one.name == meant or any(map(one.matches, groups)):
+        if groups is None or not one.selections or one.is_called(meant) or any(map(one.matches, groups)):
             return True
-        return meant is not None and any(not part.groups or part.groups.prefix == meant for part in one.selections)
+        return meant is not None and any(not part.groups for part in one.selections)
 
     return [
         f"Subscription {escape_control_characters(one.name)} "
@@ -89,5 +89,10 @@ def change_subscription(
         lines.append(f"No worker of {describe_queue(queue)} has reported this name. {hint}")
     elif not pause and not known[name].workers:
         lines.append("It has no live worker, so start one.")
+    elif pause:
+        rivals = [one for one in known.values() if one.name != name and one.workers and not one.paused]
+        lines += [
+            f"Subscription {one.name!r} still serves some of its groups." for one in rivals if one.overlaps(known[name])
+        ]
     values = {"subscription": name, "paused": pause, "known": name in known, "queue": queue or ""}
     print_result(json, values, "\n".join(lines))

@@ -6,11 +6,14 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import Any
 
 from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn, TimeRemainingColumn
 
 from ...errors import RqfastError
 from ...text import count, rate
+from ...transport.operator_api import OperatorApi
+from ...transport.sync import Transport
 from .console import make_console, print_error, printable
 
 # How often `progress_of` polls, in seconds.
@@ -57,7 +60,7 @@ class Bar(Progress):
 
 
 @contextmanager
-def progress_of(title: str, one: str, left: Callable[[], int], where: str) -> Iterator[None]:
+def progress_of(transport: Transport[Any], title: str, one: str, left: Callable[[], int], where: str) -> Iterator[None]:
     """Show the progress of a call that does not report it. If it is interrupted, print how much is left.
 
     Args:
@@ -85,6 +88,7 @@ def progress_of(title: str, one: str, left: Callable[[], int], where: str) -> It
             threading.Thread(target=poll, daemon=True).start()
             yield
     except KeyboardInterrupt:
+        OperatorApi(transport).wait_for_writes()
         print_error(f"interrupted; {count(left(), f'{one} is', f'{one}s are')} {where}")
         raise
     finally:

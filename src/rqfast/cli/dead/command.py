@@ -174,7 +174,7 @@ def redrive_dead(
         queue = name_of(transport)
         found = _existing(transport, seqs or (), group)
         chosen = _matching(transport, group, prefix, _kind(transport, like)) if like or prefix else seqs or None
-        with progress_of("Redriving", "dead letter", lambda: transport.stats().dead, "left"):
+        with progress_of(transport, "Redriving", "dead letter", lambda: transport.stats().dead, "left"):
             if like is None or chosen is None:
                 done = transport.redrive(group, seqs=chosen, limit=limit)
             else:
