@@ -42,6 +42,7 @@ JSON_COMMANDS = (
     "dead errors", "publish --file rows.jsonl --group-field group", "backup copy.db", "restore copy.db --yes",
     "publish new 1", "pause new", "resume new", "release running", "cancel key", "delete 2", "purge new --yes",
     "dead redrive 1", "dead drop --all --yes", "schema finish", "bench --seconds 0.1",
+    "replay none --since 2020-01-01 --until 2020-01-02 --yes",
 )  # fmt: skip
 APP = """
 import rqfast
@@ -153,6 +154,7 @@ def outputs_of_workers(url: str) -> Facts:
     worker.subscriber(group="idle", name="handler")(lambda event: None)
     with rqfast.connect(url) as queue, running(worker, queue):
         yield "json workers", keys(call("workers", "--json", "--url", url).ok.json)
+        yield "json subscriptions", keys(call("subscriptions", "--json", "--url", url).ok.json)
         queue.publish("work", 1)
     yield "json work", keys(json.loads(rqfast_command(Path.cwd(), "work", "app:worker", "--json", "--url", url).stdout))
 
