@@ -42,7 +42,7 @@ JSON_COMMANDS = (
     "dead errors", "publish --file rows.jsonl --group-field group", "backup copy.db", "restore copy.db --yes",
     "publish new 1", "pause new", "resume new", "release running", "cancel key", "delete 2", "purge new --yes",
     "dead redrive 1", "dead drop --all --yes", "schema finish", "bench --seconds 0.1",
-    "replay none --since 2020-01-01 --until 2020-01-02 --yes",
+    "replay none --since 2200-01-01 --until 2200-01-02 --yes",
 )  # fmt: skip
 APP = """
 import rqfast
