@@ -55,7 +55,7 @@ def history(
         str | None,
         typer.Option(help=f"Only messages that ended since this time, {FORMS}. 2h is two hours ago.", metavar="TIME"),
     ] = None,
-    until: Annotated[str | None, typer.Option(help="Only messages that ended until this time.", metavar="TIME")] = None,
+    until: Annotated[str | None, typer.Option(help="Only messages that ended by this time.", metavar="TIME")] = None,
 ) -> None:
     """Show the messages that were handled or deleted, the newest first.
 

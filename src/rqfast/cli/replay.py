@@ -23,7 +23,7 @@ def replay(
     *,
     prefix: Prefix = None,
     since: Annotated[str, typer.Option(help=f"The start of the period, {FORMS}.", metavar="TIME")],
-    until: Annotated[str, typer.Option(help="Its end.", metavar="TIME")],
+    until: Annotated[str, typer.Option(help="The end of the period.", metavar="TIME")],
     url: Url = None,
     queue: Queue = None,
     yes: Yes = False,

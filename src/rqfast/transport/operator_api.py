@@ -58,7 +58,7 @@ class OperatorApi:
         return int(self._rows("seq_given")[0][0])
 
     def wait_for_writes(self) -> None:
-        """Wait for the requests in flight. That of an interrupted call is still applied."""
+        """Wait for the requests in flight. An interrupted call may still be applied."""
         self._transport._read(replace(self._admin._query(list, ["seq_given"]), follows_writes=True))
 
     def count_messages(self, groups: Sequence[str], up_to: int) -> int:

@@ -113,7 +113,7 @@ def _parse(serves: str | None, filters: str | None) -> Iterator[tuple[str, Selec
 
 
 def _current(reports: Sequence[_Report]) -> list[Selection]:
-    """Return what the live workers serve. Without any, return what those served that ran last, side by side."""
+    """Return what the live workers serve. Without any, return what the last workers served."""
     current = [one for one in reports if one.workers]
     if reports and not current:
         last = max(reports, key=lambda one: (one.seen_at, one.started_at))
