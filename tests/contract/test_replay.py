@@ -119,6 +119,15 @@ def test_a_repetition_returns_no_message_twice(view, clock, ahead):
     assert view.replay("a", since=since, until=at(clock.now)) == 2
 
 
+def test_other_replays_in_between_do_not_hide_a_repetition(view, clock):
+    periods = [{"since": at(clock.now), "until": at(clock.now + ahead)} for ahead in (HOUR, 3 * DAY + 1 / 7, 60)]
+    handle(view, ("a", 1))
+    for count in (1, 0):
+        for period in periods:
+            assert view.replay(**period) == count
+            assert drain(view) == ({"a": [1]} if count else {})
+
+
 def test_a_time_from_the_history_includes_its_message(view, clock):
     for n in range(5):
         clock.advance(1 / 7)

@@ -177,7 +177,7 @@ def test_a_difference_in_any_table_or_trigger_is_found(cluster: Cluster) -> None
     cluster.execute("INSERT OR IGNORE INTO rqfast_all_day_offset VALUES(1,0)")
     cluster.execute("INSERT INTO rqfast_all_trials VALUES('attempt 2 of /1',1)")
     cluster.execute("INSERT INTO rqfast_all_crashed VALUES('jobs/1',0,1,0,1)")
-    cluster.execute("INSERT INTO rqfast_all_replayed VALUES(1,9e9,9e9)")
+    cluster.execute("INSERT INTO rqfast_all_replayed VALUES(1,9e9,9e9,NULL)")
     cluster.execute("INSERT INTO rqfast_all_reports VALUES('digest',1,9e9,'[]','[]')")
     cluster.execute("INSERT INTO rqfast_all_ended VALUES('removed/')")
     cluster.execute("INSERT INTO rqfast_all_followers VALUES(999,'run','~w:1+2',1,0,'[1000]')")

@@ -20,6 +20,7 @@ from tests.moving.stored.write import (
     HEADERS,
     HOUR,
     LARGE_EVENT,
+    PERIOD,
     QUEUES,
     REVISED,
     UNFINISHED,
@@ -242,4 +243,10 @@ def test_an_old_history_can_be_replayed(file, version, caplog):
         assert queue.replay("handled", **period) == len(handled)
         assert [(one.seq, one.raw) for one in queue.peek("handled")] == handled
     assert "the history begins at" in caplog.text
+    if version >= Version(4, 7):
+        with rqfast.connect(file, queue=REVISED, create=False, clock=lambda: WRITTEN_AT) as queue:
+            assert queue.replay("replayed", **PERIOD) == 0
+            assert queue.replay("replayed", **period | {"until": datetime(2100, 1, 1, tzinfo=UTC)}) == 1
+            queue.ack(queue.claim(group_id="replayed"))
+            assert queue.replay("replayed", **PERIOD) == 0
     assert call("verify", "--url", file).ok

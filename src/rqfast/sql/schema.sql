@@ -219,6 +219,11 @@ CREATE INDEX {h_key} ON {history}(key) WHERE key IS NOT NULL
 -- The messages that a replay has returned while its `until` was in the future (operate/replay.sql).
 CREATE TABLE {replayed}(seq INTEGER PRIMARY KEY, until REAL NOT NULL, forget_at REAL NOT NULL)
 
+-- name: replayed_earlier
+-- since: 4.8
+-- The `until` of each earlier such replay of the message, in microseconds between commas. NULL if there was none.
+ALTER TABLE {replayed} ADD COLUMN earlier TEXT
+
 -- name: r_forget
 -- since: 4.7
 CREATE INDEX {r_forget} ON {replayed}(forget_at)

@@ -3,7 +3,7 @@
     python tests/moving/stored/write.py tests/moving/stored/version-4.5.db.gz
 
 Add a file for each released version of the tables, and never write one again. The commits that wrote them:
-1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64, 4.1 60f7fc7, 4.5 c8c9c74, 4.6 a2bcef1.
+1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64, 4.1 60f7fc7, 4.5 c8c9c74, 4.6 a2bcef1, 4.7 f94c235.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import sqlite3
 import sys
 import tempfile
 from contextlib import closing, suppress
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -26,12 +26,13 @@ import rqfast
 WRITTEN_AT = 1_800_000_000.0
 HOUR = 3600
 QUEUES = (None, "orders")
-# This queue has the state that revision 1 added.
+# This queue has the state that revisions 1 and 7 added.
 REVISED = "revised"
 # This queue has the state that revisions 2 to 5 added.
 UNFINISHED = "unfinished"
 LARGE_EVENT = "compressible " * 1000
 WAITING_GROUPS = 5000
+PERIOD = {"since": datetime.fromtimestamp(WRITTEN_AT, UTC), "until": datetime.fromtimestamp(WRITTEN_AT + HOUR, UTC)}
 HEADERS: dict[str, Any] = {"city": "Zürich", "count": 3, "urgent": False}
 EVENT = {"text": 'it\'s "quoted" ✓', "numbers": [2**62, -0.25], "nothing": None}
 
@@ -88,6 +89,12 @@ async def pause_a_subscription(path: Path) -> None:
 def fill_revised(path: Path) -> None:
     """Leave a retried message, a group that a claim asks for, and a cron schedule after a corrected clock."""
     with rqfast.connect(path, queue=REVISED, clock=lambda: WRITTEN_AT) as queue:
+        if hasattr(queue, "replay"):
+            queue.keep_history(100 * HOUR)
+            queue.publish("replayed", 0)
+            queue.ack(queue.claim())
+            queue.replay("replayed", **PERIOD)
+            queue.ack(queue.claim())
         queue.publish("retried", 0)
         queue.nack(queue.claim(), HOUR)
         queue.limit("limited/", running=1)

@@ -10,11 +10,18 @@ since, until,
 began_at,    -- Messages that are handled during the call stay out.
 holder       -- the seq of the message that blocks its group until the next step, if any
 
+-- fragment: listed_time
+-- The time {x} as the column `earlier` of {replayed} has it.
+','||CAST(({x})*1e6 AS INT)||','
+
 -- fragment: to_replay
 -- True if the call returns the row d of the history.
 +d.done_at BETWEEN :call->>{replay.since} AND min(:call->>{replay.until},:call->>{replay.began_at})
 AND d.state='done'
-AND (SELECT r.until FROM {replayed} r WHERE r.seq=d.seq) IS NOT :call->>{replay.until}
+AND NOT EXISTS(
+    SELECT 1 FROM {replayed} r
+    WHERE r.seq=d.seq AND (r.until=:call->>{replay.until} OR instr(r.earlier,{listed_time(:call->>{replay.until})}))
+)
 
 -- name: replay_history
 -- parameters: now
@@ -72,10 +79,12 @@ WHERE seq=(SELECT value FROM {picked} WHERE value=:call->>{replay.holder})
 -- name: replay_remember
 -- If `until` is still to come, the messages can be handled again before it, and a repetition must skip them. That
 -- matters until the history forgets them. An `until` in the far future counts as 30 days here.
-INSERT OR REPLACE INTO {replayed}(seq,until,forget_at)
+INSERT INTO {replayed}(seq,until,forget_at)
 SELECT j.value,:call->>{replay.until},min(:call->>{replay.until},s.t+2592000)+ifnull(s.keep,0)
 FROM {state} s CROSS JOIN {picked} j
 WHERE :call->>{replay.until}>=s.t
+ON CONFLICT(seq) DO UPDATE SET
+    earlier=ifnull(earlier,'')||{listed_time(until)}, until=excluded.until, forget_at=max(forget_at,excluded.forget_at)
 
 -- name: replay_delete
 {delete_picked({history})}
