@@ -114,6 +114,7 @@ def test_replay_warns_once_about_a_short_history_and_needs_one(command, place, f
         (["replay", "--since", "2h", "--until", "2027-01-01"], "--since must be a date and time"),
         (["replay", "--since", "2027-01-02", "--until", "2027-01-01"], "--since must be before --until"),
         (["replay", "a", "--prefix", "a", "--since", "2027-01-01", "--until", "2027-01-02"], "not both"),
+        (["replay", "--prefix", "", "--since", "2027-01-01", "--until", "2027-01-02"], "--prefix is empty"),
         (["history", "--since", "1798011200"], "or an age such as 2h"),
         (["history", "--until", "99999999w"], "--until must be"),
         (["history", "a", "--prefix", "a"], "not both"),

@@ -36,6 +36,8 @@ def replay(
     """
     if group is not None and prefix is not None:
         raise InvalidUsage("pass either GROUP or --prefix, not both")
+    if prefix == "":  # probably an unset variable of the shell
+        raise InvalidUsage("--prefix is empty; omit it to replay all groups")
     start, end = parse_time(since, "--since"), parse_time(until, "--until")
     check_order(start, end)
     period = f"handled from {timestamp(start.timestamp())} to {timestamp(end.timestamp())} UTC"
@@ -49,7 +51,7 @@ def replay(
         total = transport._read(call.count())
         if total and confirm_or_exit(lambda: f"Replay {count(total, 'message')} of {target}, {period}?", yes):
             where = "left; repeat the command now, or newer messages are handled before them"
-            with progress_of(transport, "Replaying", "message", lambda: transport._read(call.count()), where):
+            with progress_of(transport, "Replaying", "message", lambda: transport._read(call.count()), where, total):
                 transport._replay(call)
         hint = "" if total else _hint(OperatorApi(transport), group, prefix)
     text = f"Moved {count(call.moved, 'message')} back to the queue, {period}."

@@ -60,7 +60,9 @@ class Bar(Progress):
 
 
 @contextmanager
-def progress_of(transport: Transport[Any], title: str, one: str, left: Callable[[], int], where: str) -> Iterator[None]:
+def progress_of(
+    transport: Transport[Any], title: str, one: str, left: Callable[[], int], where: str, counted: int | None = None
+) -> Iterator[None]:
     """Show the progress of a call that does not report it. If it is interrupted, print how much is left.
 
     Args:
@@ -68,8 +70,9 @@ def progress_of(transport: Transport[Any], title: str, one: str, left: Callable[
         one: The noun for one item.
         left: Counts the items that are left. A thread calls it now and then.
         where: The end of the message after an interruption.
+        counted: The result of `left`, if the caller has it already.
     """
-    total = left()
+    total = left() if counted is None else counted
     finished = threading.Event()
 
     def poll() -> None:
