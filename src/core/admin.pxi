@@ -65,12 +65,16 @@ cdef class AdminOperation(Operation):
 
     cdef int _fail(self, object error) except -1:
         self.has_more_steps = False
-        if self.done and isinstance(error, (Unavailable, Closed, OutcomeUnknown)):
-            stopped = OutcomeUnknown(
-                f"stopped after {self.done} messages; call again for the rest: {error}")
-            stopped.__cause__ = error
-            error = stopped
-        return Operation._fail(self, error)
+        return Operation._fail(self, error_after_steps(error, self.done) or error)
+
+
+def error_after_steps(error, long long done):
+    """Return the error that replaces this one if earlier steps have changed `done` messages. None if it stays true."""
+    if not done or not isinstance(error, (Unavailable, Closed, OutcomeUnknown)):
+        return None
+    stopped = OutcomeUnknown(f"stopped after {done} messages; call again for the rest: {error}")
+    stopped.__cause__ = error
+    return stopped
 
 
 cdef int _check_operated(list row) except -1:

@@ -79,6 +79,11 @@ class GroupFilter:
         return "every group" if self.prefix is None else f"groups {self.prefix!r}.."
 
 
+def name_range(name: str) -> tuple[str, str]:
+    """Return the start and the end of the range that has only this name. No name contains a NUL."""
+    return name, name + "\x01"
+
+
 def prefix_upper_bound(prefix: str) -> str:
     """Return the smallest text that is larger than every text with this prefix. SQLite compares by code points."""
     while prefix and ord(prefix[-1]) == MAX_CODE_POINT:

@@ -52,7 +52,7 @@ def _question(name: str, stats: Stats) -> str:
 
 def _list(url: str | None, json: bool) -> None:
     versions = asyncio.run(read_schema(resolve_database(url))).queues
-    found = {name: read_stats(url, name, versions) for name in versions}
+    found = {name: read_stats(url, name, versions)[0] for name in versions}
 
     def count_column(state: str) -> Column:
         return Column(state, lambda name: f"{getattr(found[name], state):,}", right=True)

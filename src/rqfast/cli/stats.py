@@ -18,8 +18,7 @@ def stats(url: Url = None, queue: Queue = None, json: Json = False) -> None:
     now, so at most one per group. "waiting" counts messages behind another message of their group, and those in paused
     groups.
     """
-    pauses: list[str] = []
-    found = read_stats(url, queue, pauses=None if json else pauses)
+    found, pauses = read_stats(url, queue, with_pauses=not json)
     if json:
         json_line(asdict(found))
         return

@@ -7,6 +7,7 @@ from dataclasses import asdict
 from ..text import age
 from ..transport.backlogs import SubscriptionStats, count_backlogs
 from ..transport.operator_api import OperatorApi
+from ..transport.subscriptions import read_subscriptions
 from .common.console import Column, print_list, print_text
 from .common.database import name_of, open_queue
 from .common.options import Json, Queue, Url
@@ -41,7 +42,7 @@ def subscriptions(url: Url = None, queue: Queue = None, json: Json = False) -> N
     """
     with open_queue(url, queue) as transport:
         queue = name_of(transport)
-        found = count_backlogs(transport, all_pauses=True)
+        found = count_backlogs(transport, read_subscriptions(transport, all_pauses=True))
         is_paused = OperatorApi(transport).settings().is_paused
     print_list(json, found, asdict, COLUMNS, empty="No worker has reported a subscription.")
     if is_paused and not json:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from operator import attrgetter
 from typing import Any, TypeVar
 
@@ -14,7 +14,7 @@ from .. import old_forms, validation
 from .._core import FIELDS, AdminOperation, Publish, check_id, load_json, unpack_event, worker_of_token
 from ..backends.base import Query, QueueInfo, Rows
 from ..errors import InvalidMessage, ZstdMissing
-from ..group_filter import prefix_upper_bound
+from ..group_filter import name_range, prefix_upper_bound
 from ..messages import (
     DeadLetter,
     FoundMessage,
@@ -352,11 +352,15 @@ def group_bounds(group_id: Any, prefix: Any) -> str | None:
     if group_id is not None and prefix is not None:
         raise InvalidMessage("pass either group_id or prefix, not both", "prefix")
     if group_id is not None:
-        # No name contains a NUL, so none lies between these two.
-        return orjson.dumps([check_id(group_id, "group_id"), group_id + "\x01"]).decode()
+        return json_list(name_range(check_id(group_id, "group_id")))
     if prefix in (None, ""):
         return None
-    return orjson.dumps([check_id(prefix, "prefix"), prefix_upper_bound(prefix)]).decode()
+    return json_list([check_id(prefix, "prefix"), prefix_upper_bound(prefix)])
+
+
+def json_list(values: Iterable[Any]) -> str:
+    """Return values as one parameter of a statement."""
+    return orjson.dumps(list(values)).decode()
 
 
 def _time(value: float | None) -> float | None:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from ..group_filter import prefix_upper_bound
+from ..group_filter import name_range, prefix_upper_bound
 from .subscriptions import KnownSubscription, Selection, read_subscriptions
 from .sync import Transport
 
@@ -45,9 +45,12 @@ class _Part(NamedTuple):
     min_priority: int
 
 
-def count_backlogs(transport: Transport[Any], *, all_pauses: bool = False) -> list[SubscriptionStats]:
-    """Return the numbers of each subscription that `read_subscriptions` finds."""
-    found = [(one, list(_parts(one.selections))) for one in read_subscriptions(transport, all_pauses=all_pauses)]
+def count_backlogs(
+    transport: Transport[Any], known: Sequence[KnownSubscription] | None = None
+) -> list[SubscriptionStats]:
+    """Return the numbers of these subscriptions, or else of all that `read_subscriptions` finds."""
+    known = read_subscriptions(transport) if known is None else known
+    found = [(one, list(_parts(one.selections))) for one in known]
     edges = sorted({edge for _, parts in found for part in parts for edge in (part.first, part.end)})
     found = [(one, [piece for part in parts for piece in _cut(part, edges)]) for one, parts in found]
     distinct = sorted({part for _, parts in found for part in parts})
@@ -69,8 +72,7 @@ def _parts(selections: Sequence[Selection]) -> Iterator[_Part]:
         if selected is None:
             return
         prefix = selected.prefix or ""
-        # No name contains a NUL, so none lies between a name and the end of its range.
-        named = [(name, name + "\x01") for name in selected.groups or ()]
+        named = [name_range(name) for name in selected.groups or ()]
         for first, end in named or [(prefix, prefix_upper_bound(prefix))]:
             edges += (first, least, 1), (end, least, -1)
     open_ranges = Counter[int]()

@@ -12,9 +12,9 @@ import orjson
 from .._core import check_id
 from ..backends.base import Rows
 from ..error_kinds import Summary, kind_of
-from ..group_filter import prefix_upper_bound
+from ..group_filter import name_range, prefix_upper_bound
 from ..messages import DeadLetter, FoundMessage, GroupInfo
-from .admin import NEWEST, group_bounds
+from .admin import NEWEST, group_bounds, json_list
 from .sync import Transport
 
 # How many summaries are read at a time, or how many groups are counted.
@@ -63,12 +63,12 @@ class OperatorApi:
 
     def count_messages(self, groups: Sequence[str], up_to: int) -> int:
         """Count the messages of some groups up to an id."""
-        pages = (_json(groups[start : start + PAGE]) for start in range(0, len(groups), PAGE))
+        pages = (json_list(groups[start : start + PAGE]) for start in range(0, len(groups), PAGE))
         return sum(self._rows("stats_up_to", page, up_to)[0][0] for page in pages)
 
     def can_remove_limit(self, prefix: str) -> bool:
         """Return whether there is a limit with this prefix, or an interrupted removal of one."""
-        return bool(self._rows("limit_there", _json([prefix and check_id(prefix, "prefix")]))[0][0])
+        return bool(self._rows("limit_there", json_list([prefix and check_id(prefix, "prefix")]))[0][0])
 
     def count_paused(self) -> int:
         """Count the messages that wait because their group is paused."""
@@ -112,11 +112,11 @@ class OperatorApi:
 
     def paused_among(self, groups: Sequence[str]) -> set[str]:
         """Return those of these groups that stay paused when the queue is resumed."""
-        return {name for (name,) in self._rows("paused_among", _json(groups))}
+        return {name for (name,) in self._rows("paused_among", json_list(groups))}
 
     def held_up(self, also: Sequence[str], limit: int) -> list[str]:
         """Return the largest of the groups that are paused, fail, sleep or are in `also`."""
-        return [name for (name,) in self._rows("groups_held_up", self._admin._now(), _json(also), limit)]
+        return [name for (name,) in self._rows("groups_held_up", self._admin._now(), json_list(also), limit)]
 
     def unserved(self, *, among: Sequence[str] | None = None, limit: int = MAX_EXAMPLES) -> Unserved:
         """Find ready groups that no live worker would claim. There are none unless all workers report their groups."""
@@ -132,9 +132,8 @@ class OperatorApi:
                 prefixes.add((prefix or "", prefix_upper_bound(prefix or ""), least))
             else:
                 return Unserved()
-        # No name contains a NUL, so none lies between a name and the end of its range.
-        ranges = _gaps(prefixes) if among is None else ((name, name + "\x01") for name in among)
-        rows = self._rows("groups_unserved_in", now, _json(names), _json(prefixes), limit, _json(ranges))
+        ranges = _gaps(prefixes) if among is None else map(name_range, among)
+        rows = self._rows("groups_unserved_in", now, json_list(names), json_list(prefixes), limit, json_list(ranges))
         return Unserved(rows[0][1], [row[0] for row in rows]) if rows else Unserved()
 
 
@@ -147,7 +146,3 @@ def _gaps(prefixes: Iterable[tuple[str, str, int]]) -> Iterator[tuple[str, str]]
                 yield start, first
             start = max(start, end)
     yield start, prefix_upper_bound("")
-
-
-def _json(values: Iterable[Any]) -> str:
-    return orjson.dumps(list(values)).decode()

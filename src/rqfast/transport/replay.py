@@ -10,13 +10,13 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from .._core import AdminOperation
+from .._core import AdminOperation, error_after_steps
 from ..backends.base import Query, Rows
 from ..dispatch.claims.time_of_day import TOLERANCE
-from ..errors import Closed, ConfigError, InvalidMessage, OutcomeUnknown, Unavailable
+from ..errors import ConfigError, InvalidMessage, RqfastError
 from ..group_filter import prefix_upper_bound
 from ..text import timestamp
-from .admin import AdminFactory, group_bounds
+from .admin import AdminFactory, group_bounds, json_list
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -58,7 +58,7 @@ class Replay:
 
     def count(self) -> Query[int]:
         """Count the messages that are left to move. `check` must have run."""
-        return self._admin._query(lambda rows: int(rows[0][0][0]), ["replay_count", _json(self._call())])
+        return self._admin._query(lambda rows: int(rows[0][0][0]), ["replay_count", json_list(self._call())])
 
     def steps(self) -> Iterator[Query[None] | AdminOperation[None]]:
         """Yield the reads and writes. Each must have ended before the next one is taken."""
@@ -66,7 +66,8 @@ class Replay:
             yield self.check()
         start = Position(self._bounds[0], self._since - ROUNDING, 0)
         while True:
-            read = ["replay_page", _json(self._call()), _json([start.group]), start.done_at, start.seq, STEP + 1]
+            call, group = json_list(self._call()), json_list([start.group])
+            read = ["replay_page", call, group, start.done_at, start.seq, STEP + 1]
             yield self._admin._query(self._set_page, read)
             page = self._page
             if len(page) <= STEP:
@@ -83,10 +84,10 @@ class Replay:
         """Replace errors which say that nothing was applied, if earlier steps were."""
         try:
             yield
-        except (Unavailable, Closed, OutcomeUnknown) as error:
-            if not self.moved:
-                raise
-            raise OutcomeUnknown(f"stopped after {self.moved} messages; call again for the rest: {error}") from error
+        except RqfastError as error:
+            if stopped := error_after_steps(error, self.moved):
+                raise stopped from error
+            raise
 
     def _begin(self, rows: list[Rows]) -> None:
         now, keep, start = rows[0][0]
@@ -128,7 +129,3 @@ def _seconds(moment: Any, name: str) -> float:
     if moment.utcoffset() is None:
         raise InvalidMessage(f"{name} must have a time zone, got {moment}; for local time, add .astimezone()", name)
     return moment.timestamp()
-
-
-def _json(values: list[Any]) -> str:
-    return orjson.dumps(values).decode()

@@ -10,7 +10,7 @@ from typing import Any
 
 from ..messages import GroupInfo, WorkerInfo
 from ..transport.operator_api import OperatorApi
-from ..transport.subscriptions import paused_for, read_subscriptions
+from ..transport.subscriptions import KnownSubscription, paused_for, read_subscriptions
 from ..transport.sync import Transport
 
 # The end of a sentence in `WorkerInfo.overdue`. Workers report the group only there, as a Python literal.
@@ -51,13 +51,15 @@ class GroupList:
     has_workers: bool
 
 
-def explain(transport: Transport[Any], groups: Sequence[GroupInfo], most: int) -> GroupList:
-    """Find out why the first `most` of these groups wait."""
+def explain(
+    transport: Transport[Any], groups: Sequence[GroupInfo], most: int, known: Sequence[KnownSubscription] | None = None
+) -> GroupList:
+    """Find out why the first `most` of these groups wait. Pass the subscriptions if they are `known`."""
     api, workers = OperatorApi(transport), transport.workers()
     names = [group.group_id for group in groups[:most]]
     paused, unserved = api.paused_among(names), api.unserved(among=names, limit=most).examples
     overdue = {(worker_id, name): text for worker_id, name, text in _overdue(workers)}
-    subscriptions = read_subscriptions(transport) if names else []
+    subscriptions = read_subscriptions(transport) if names and known is None else known or []
     explained = [
         # A handler blocks its group only while its worker holds the message.
         ExplainedGroup(
@@ -73,7 +75,11 @@ def explain(transport: Transport[Any], groups: Sequence[GroupInfo], most: int) -
 
 
 def find_blockers(
-    transport: Transport[Any], workers: Sequence[WorkerInfo], unserved: Collection[str], most: int
+    transport: Transport[Any],
+    workers: Sequence[WorkerInfo],
+    unserved: Collection[str],
+    most: int,
+    known: Sequence[KnownSubscription],
 ) -> GroupList:
     """Return the groups with the most messages among those that are paused, fail, sleep, hang or are unserved."""
     api = OperatorApi(transport)
@@ -81,7 +87,7 @@ def find_blockers(
     reported = filter(None, map(api.group, {name for _, name in overdue}))
     hung = [group.group_id for group in reported if (group.worker_id, group.group_id) in overdue]
     names = api.held_up([*hung, *unserved], most + 1)
-    return explain(transport, list(filter(None, map(api.group, names))), most)
+    return explain(transport, list(filter(None, map(api.group, names))), most, known)
 
 
 def _overdue(workers: Sequence[WorkerInfo]) -> Iterator[tuple[str, str, str]]:

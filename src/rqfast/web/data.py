@@ -137,7 +137,7 @@ class QueueData:
         last_seq, now, stats = self._api.last_seq(), time.monotonic(), self.transport.stats()
         self._points = _add(self._points, Point(now, last_seq, stats.messages, stats.dead))
         tiles, limits, workers = self._tiles(stats), self.transport.limits(), self.transport.workers()
-        unserved = self._api.unserved(limit=MAX_BLOCKERS + 1)
+        unserved, known = self._api.unserved(limit=MAX_BLOCKERS + 1), read_subscriptions(self.transport)
         return Overview(
             stats=stats,
             points=self._points,
@@ -146,8 +146,8 @@ class QueueData:
             tiles=tiles,
             unserved=replace(unserved, examples=unserved.examples[:MAX_EXAMPLES]),
             workers=workers,
-            blockers=find_blockers(self.transport, workers, unserved.examples, MAX_BLOCKERS),
-            subscriptions=count_backlogs(self.transport),
+            blockers=find_blockers(self.transport, workers, unserved.examples, MAX_BLOCKERS, known),
+            subscriptions=count_backlogs(self.transport, known),
         )
 
     def _tiles(self, stats: Stats) -> dict[str, int]:

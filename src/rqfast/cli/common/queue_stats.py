@@ -25,11 +25,11 @@ _COUNTS = (
 
 
 def read_stats(
-    url: str | None, queue: str | None, versions: dict[str, int] | None = None, *, pauses: list[str] | None = None
-) -> Stats:
+    url: str | None, queue: str | None, versions: dict[str, int] | None = None, *, with_pauses: bool = False
+) -> tuple[Stats, list[str]]:
     """Return the statistics of the queue that `open_queue` would open. Pass `versions` if they are known.
 
-    `pauses` gets a line for each paused subscription.
+    With `with_pauses`, the list has a line for each paused subscription.
     """
     where, name = resolve_database(url), check_queue(queue or None) or ""
     if versions is None:
@@ -39,11 +39,9 @@ def read_stats(
     if queue is None and len(versions) == 1 and not old_forms.ENABLED:
         [name] = versions
     if versions.get(name) in (1, 2, 3):
-        return asyncio.run(with_admin_connection(where, partial(_count, name, versions[name]), TIMEOUT))
+        return asyncio.run(with_admin_connection(where, partial(_count, name, versions[name]), TIMEOUT)), []
     with open_queue(url, queue) as transport:
-        if pauses is not None:
-            pauses += describe_pauses(transport)
-        return transport.stats()
+        return transport.stats(), describe_pauses(transport) if with_pauses else []
 
 
 async def _read_versions(database: AdminConnection) -> dict[str, int]:
