@@ -81,6 +81,12 @@ def test_what_distance_and_polls_cost(name, wait, hold):
     assert result["longest_waits"]["user/"] <= wait and result["longest_hold"] <= hold
 
 
+def test_quick_batches_of_runs_share_their_requests(tmp_path):
+    command = [sys.executable, "-m", "tests.simulation.batch_requests", tmp_path / "queue.db", "100000"]
+    acked, requests = map(int, subprocess.check_output(command, cwd=ROOT).split())
+    assert acked == 100_000 and requests <= 130  # for 200 batches
+
+
 @pytest.mark.parametrize("seed", range(4))
 def test_a_seed_repeats_exactly(seed):
     assert play(seed) == play(seed)

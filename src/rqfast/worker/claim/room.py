@@ -205,7 +205,8 @@ class AdaptiveRoom(Room):
         largest = min(self._base * reach / call, self._max_messages, AHEAD_BYTES / self._mean_bytes)
         self.max_wait, self.needs_limits = reach + HORIZON, largest >= self._base + 1
         self._room = max(self._base, int(min(largest, self._share, self._under_limits())))
-        portion = max(self._base, MIN_PORTION, math.ceil(self._room / PORTIONS))
+        # A claim has whole batches. Rounding down would make more and smaller requests.
+        portion = max(self._base, MIN_PORTION, math.ceil(self._room / PORTIONS / self._batch) * self._batch)
         self.has_more = self._room - taken > portion
         return min(self._room - taken, portion)
 
