@@ -20,6 +20,7 @@ class RequestSize:
 
     Attributes:
         slow: after how many seconds a large request is given up for smaller ones.
+        max_size: the size at which a batch is full.
     """
 
     def __init__(self, timeout: float) -> None:
@@ -27,33 +28,34 @@ class RequestSize:
         self._accepted, self._carried = MAX_BODY, FIRST_BODY
         # JSON with its quotes escaped stays below this, so the first request need not be made twice.
         self._growth = 1.4
+        self._update()
 
-    @property
-    def _max_body(self) -> int:
-        return min(self._accepted, self._carried)
-
-    @property
-    def max_size(self) -> int:
-        """The size at which a batch is full."""
-        return max(1, int(0.95 * self._max_body / self._growth))
+    def _update(self) -> None:
+        self._max_body = min(self._accepted, self._carried)
+        self.max_size: int = max(1, int(0.95 * self._max_body / self._growth))
 
     def fits(self, size: int, body: int) -> bool:
         """Return whether a request may be sent. If not, `max_size` is now below `size`."""
         if body > self._max_body or size > self.max_size / 2:
             self._growth = body / max(1, size)
+            self._update()
         return body <= self._max_body
 
     def on_refused(self, size: int, body: int) -> None:
         """Halve the requests for good, after a proxy has refused one."""
         self._accepted = max(MIN_BODY // 2, min(self._accepted, body // 2))
+        self._update()
         self.fits(size, body)
 
     def on_slow(self, size: int, body: int) -> None:
         """Send much less, after an empty request has overtaken a large one."""
         self._carried = max(MIN_BODY // 2, min(self._carried, body // 8))
+        self._update()
         self.fits(size, body)
 
     def on_reply(self, body: int, seconds: float) -> None:
         """Send more if a request was far from slow. It took `seconds`, apart from the round trip."""
         factor = min(5, 0.4 * self.slow / max(seconds, 1e-6))
-        self._carried = max(self._carried, min(MAX_BODY, int(body * factor)))
+        if body * factor > self._carried:
+            self._carried = min(MAX_BODY, int(body * factor))
+            self._update()
