@@ -9,7 +9,7 @@ from datetime import timedelta
 import pytest
 
 import rqfast
-from rqfast import Ack, Context, Dead, Message
+from rqfast import Ack, Context, Dead, Inbox, Message
 from tests.contract.test_interrupted_calls import ALWAYS
 from tests.contract.views import queue_name
 from tests.subscriptions.place import run, serving, until
@@ -95,6 +95,31 @@ def test_subscriptions_with_the_same_groups_get_one_warning(embedded_place, capl
     lines = [line for line in caplog.messages if "match the same groups" in line]
     assert len(lines) == warnings
     assert all("'mail'" in line and "'search'" in line for line in lines)
+
+
+@pytest.mark.parametrize(("table", "group", "warnings"), [("jobs", "crm", 1), ("jobs", "erp", 0), ("mails", "crm", 0)])
+def test_rows_have_no_key_and_overlap_only_within_a_table(embedded_place, caplog, table, group, warnings):
+    worker, keys = embedded_place.worker(), []
+    columns = {name: name for name in ("id", "fifo_group", "payload", "attempt", "retry_at", "locked_until")}
+
+    @worker.on_startup
+    async def create(db):
+        for name in ("jobs", "mails"):
+            await db.execute(
+                f"CREATE TABLE {name}(id INTEGER PRIMARY KEY, fifo_group TEXT, payload TEXT, attempt INT,"
+                " retry_at REAL, locked_until REAL, key TEXT)"
+            )
+        await db.execute("INSERT INTO jobs(fifo_group, payload, key) VALUES('crm', '1', 'k')")
+
+    async def handle(change: int, ctx: Context):
+        keys.append(ctx.key)
+
+    worker.subscriber(Inbox.describe("jobs", **columns).group("crm"), name="first")(handle)
+    worker.subscriber(Inbox.describe(table, **columns).group(group), name="second")(handle)
+    worker.subscriber(group="crm", name="queue")(handle)
+    worker.run(burst=True)
+    assert keys == [None]
+    assert caplog.text.count("match the same groups") == warnings
 
 
 def test_periodic_jobs_and_slots_for_urgent_messages_get_no_warning(embedded_place, caplog):
