@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
+import time
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -574,3 +576,26 @@ def test_the_fixture_ends_what_it_started(test_worker: Any) -> None:
     tests[0].close()
     with TestWorker(one) as again:
         again.assert_handled(count=0)
+
+
+def test_plain_handlers_may_start_while_the_test_checks_the_deliveries():
+    """The loop lets other threads run whenever it has begun to iterate."""
+    worker = Worker("unused.db")
+    worker.subscriber(name="book", run=200)(lambda number: time.sleep(0.001))
+
+    def switch(frame, event, function):
+        if event == "c_return" and function is iter:
+            time.sleep(0.003)
+
+    async def main():
+        async with TestWorker(worker, timeout=60) as test:
+            sys.setprofile(switch)
+            await test.transport.publish_many((f"g{n % 10}", n) for n in range(200))
+            await test.advance(1)
+            test.assert_handled("book", count=200)
+
+    before = sys.getprofile()
+    try:
+        asyncio.run(main())
+    finally:
+        sys.setprofile(before)

@@ -180,7 +180,8 @@ class DeliveryLog(Hooks):
         Raises:
             AssertionError: there is such a message.
         """
-        for (name, seq), count in self._tries.most_common(1):
+        # The threads of plain handlers add to it. `dict.copy` is atomic.
+        for (name, seq), count in dict.copy(self._tries).items():
             if count >= MAX_DELIVERIES_PER_TICK:
                 raise AssertionError(
                     f"message {seq} was delivered {count} times without a delay: {self.describe(seq)}; set backoff= of "
