@@ -151,10 +151,8 @@ def test_claims_that_find_nothing_write_nothing(dev_server: DevServer, requests:
     asyncio.run(main())
 
 
-def test_python_calls_of_a_publish(dev_server: DevServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_python_calls_of_a_publish(dev_server: DevServer) -> None:
     """Count with `sys.setprofile` in this thread. The dev server runs in another."""
-    # Each tick of this timer would add calls, so the count would measure how long the server takes.
-    monkeypatch.setattr("rqfast.dispatch.async_dispatcher.EXPIRY_INTERVAL", 3600)
     counted = {"call": 0, "c_call": 0}
 
     def count(_frame: FrameType, event: str, _argument: object) -> None:
