@@ -87,6 +87,23 @@ def test_quick_batches_of_runs_share_their_requests(tmp_path):
     assert acked == 100_000 and requests <= 130  # for 200 batches
 
 
+def most_held(folder, messages, trip):
+    command = [sys.executable, "-m", "tests.simulation.slow_handlers", folder / "queue.db", str(messages), str(trip)]
+    acked, held = map(int, subprocess.check_output(command, cwd=ROOT).split())
+    assert acked == messages
+    return held
+
+
+@pytest.mark.parametrize("messages", [50, 500])
+@pytest.mark.parametrize("trip", [0.001, 0.015])
+def test_slow_handlers_hold_nothing_extra(tmp_path, messages, trip):
+    assert most_held(tmp_path, messages, trip) == 10
+
+
+def test_handlers_of_fewer_than_five_round_trips_get_messages_ahead(tmp_path):
+    assert most_held(tmp_path, 50, 0.04) > 10
+
+
 @pytest.mark.parametrize("seed", range(4))
 def test_a_seed_repeats_exactly(seed):
     assert play(seed) == play(seed)

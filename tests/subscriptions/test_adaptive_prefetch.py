@@ -196,19 +196,6 @@ def test_it_is_off_in_a_test():
     assert claims.largest == 10
 
 
-def test_slow_handlers_hold_nothing_extra(embedded_place):
-    worker, held = embedded_place.worker(), []
-
-    @worker.subscriber()
-    async def handle(event):
-        await asyncio.sleep(0.08)
-        held.append(len(embedded_place.held()))
-
-    run(fill(embedded_place, 50, 50))
-    worker.run(burst=True)
-    assert max(held) == 10
-
-
 async def refill(queue, published, seen):
     """Keep a backlog. On a busy machine, the first large claim may come late."""
     if len(published) - len(seen) < 2000:
