@@ -170,7 +170,6 @@ def test_subscriptions(server: Server, report: Report, sizes: Sizes, rounds: int
     title = f"{len(SUBSCRIPTIONS)} subscriptions, {messages:,} messages in {groups:,} groups"
     report.add(Row(GROUP, server.name, f"counting {title}", "", "ms", times, [], 1000, True))
     add_claims(report, GROUP, server.name, f"a claim while counting {title}", "no count", beside, alone, goal=2)
-    longest = f"no count: {max(alone) * MS:.1f} ms"
-    report.add(
-        Row(GROUP, server.name, f"longest claim while counting {title}", longest, "ms", [max(beside) * MS], [], None)
-    )
+    for when, seconds in (("while", beside), ("without", alone)):
+        what = f"longest claim {when} counting {title}"
+        report.add(Row(GROUP, server.name, what, "", "ms", [max(seconds) * MS], [], None))
