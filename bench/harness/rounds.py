@@ -13,8 +13,6 @@ S = TypeVar("S", bound=Hashable)
 
 # The share of the extra time for ratios that already show which side is better.
 DECIDED_SHARE = 1 / 3
-# A round that takes this many times the extra time is not repeated.
-MAX_OVERRUN = 5
 
 
 class Pair(NamedTuple):
@@ -39,11 +37,8 @@ class Schedule:
 
     def rounds(self, planned: int, ratios: Callable[[], Iterable[Ratio]]) -> Iterator[int]:
         """Yield the number of each round. `ratios` returns those of the rounds so far."""
-        start = self.clock()
         yield from range(planned)
         number, end = planned, self.clock()
-        if (end - start) / planned > MAX_OVERRUN * self.extra_seconds:
-            return
         while noisy := [ratio for ratio in ratios() if ratio.is_noisy]:
             share = 1 if any(ratio.includes_one for ratio in noisy) else DECIDED_SHARE
             if self.clock() - end >= share * self.extra_seconds:

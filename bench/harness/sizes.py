@@ -42,7 +42,7 @@ class Sizes(NamedTuple):
     plain_callers: tuple[int, ...] = (1, 8, 64)
     # On one node, and elsewhere.
     rounds: tuple[int, int] = (3, 2)
-    extra_seconds: int = 12
+    extra_seconds: int = 24
     factor: float = 1.0
 
     def scaled(self, messages: int, nodes: int = 1) -> int:

@@ -40,7 +40,7 @@ def test_only_the_sides_of_a_noisy_ratio_run_until_it_is_certain():
     ("extra_seconds", "side", "rounds"),
     [
         pytest.param(0, NOISY, 3, id="no-time"),
-        pytest.param(0.3, NOISY, 3, id="a-round-is-far-too-long"),
+        pytest.param(0.3, NOISY, 4, id="a-long-round-is-repeated-too"),
         pytest.param(1, NOISY, 4, id="a-round-is-finished"),
         pytest.param(12, NOISY, 9, id="either-side-could-win"),
         pytest.param(12, [2000, 5000, 9000], 5, id="the-winner-is-clear"),
