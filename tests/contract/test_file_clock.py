@@ -1,7 +1,14 @@
-"""In a file, a wrong wall clock ends no lease or delay early, also on a system that tells no boot id (rule 7)."""
+"""In a file, a wrong wall clock ends no lease or delay early, also on a system that tells no boot id (rule 7).
 
+With a right wall clock, the queue's times agree with it.
+"""
+
+import itertools
 import sys
+import threading
 import time
+from datetime import UTC, datetime
+from functools import partial
 
 import pytest
 
@@ -69,3 +76,60 @@ def test_without_a_boot_id_the_uptime_of_another_machine_does_not_count(tmp_path
     monkeypatch.setattr("socket.gethostname", lambda: "another")
     with connect(tmp_path / "q.db", NO_BOOT_ID) as there:
         assert there.claim("w") is None
+
+
+class BusyMachine:
+    """Lets five seconds pass on all clocks just before one of this thread's readings."""
+
+    def __init__(self, patch, readings_before):
+        self.left, self.paused = readings_before, 0.0
+        self._thread = threading.get_ident()
+        for name in ("time", "monotonic", "clock_gettime"):
+            if hasattr(time, name):
+                patch.setattr(time, name, partial(self._read, getattr(time, name)))
+
+    def _read(self, real, *arguments):
+        if threading.get_ident() == self._thread:
+            self.left -= 1
+            if self.left == -1:
+                self.paused = 5.0
+        return real(*arguments) + self.paused
+
+
+def replayed_from_its_own_period(queue, margin):
+    queue.keep_history(HOUR)
+    since = datetime.fromtimestamp(time.time() - margin, UTC)
+    queue.publish("g", 1)
+    queue.ack(queue.claim())
+    return queue.replay(since=since, until=datetime.fromtimestamp(time.time() + margin, UTC))
+
+
+# A test cannot move the boot clock of Windows.
+@pytest.mark.parametrize("system", [NO_BOOT_ID] if sys.platform == "win32" else [THIS_SYSTEM, NO_BOOT_ID])
+@pytest.mark.parametrize("past", ["new", "used", "idle without an anchor", "rebooted"])
+def test_a_pause_at_any_point_of_connecting_does_not_shift_the_clock(tmp_path, system, past):
+    for readings in itertools.count():
+        path = tmp_path / f"{readings}.db"
+        if past == "idle without an anchor":
+            with rqfast.connect(path, clock=lambda: time.time() - HOUR) as earlier:
+                earlier.publish("g", 0)
+        elif past == "rebooted":
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr("socket.gethostname", lambda: "another")
+                connect(path, NO_BOOT_ID).close()
+        elif past == "used":
+            connect(path, system).close()
+        with pytest.MonkeyPatch.context() as patch:
+            machine = BusyMachine(patch, readings)
+            with connect(path, system) as queue:
+                machine.left = -1
+                assert replayed_from_its_own_period(queue, margin=0.1) == 1, f"paused after {readings} readings"
+        if not machine.paused:
+            break
+    assert readings > 2
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="its clocks move in steps of 16 ms")
+def test_a_period_needs_no_margin(tmp_path):
+    with rqfast.connect(tmp_path / "q.db") as queue:
+        assert replayed_from_its_own_period(queue, margin=0) == 1

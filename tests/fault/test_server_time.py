@@ -147,6 +147,23 @@ def test_the_time_of_a_server_is_off(one: FaultyQueue, caplog: pytest.LogCapture
 
 
 @pytest.mark.cluster
+def test_a_slow_write_that_skips_idle_time_does_not_leave_the_clock_behind(one: FaultyQueue) -> None:
+    earlier = one.open(clock=lambda: time.time() - HOUR)
+    earlier.publish("earlier", 1)
+    earlier.close()
+    slow = one.proxy.delay(None, reply=True)
+    with ThreadPoolExecutor(1) as pool:
+        opening = pool.submit(one.open, timeout=30)
+        slow.wait()
+        written_at = time.time()
+        time.sleep(SHORT)
+        slow.release()
+        view = opening.result()
+    view.publish("now", 1)
+    assert view.peek("now")[0].published_at > written_at + SHORT / 2
+
+
+@pytest.mark.cluster
 def test_a_client_that_comes_when_nobody_could_write_counts_like_the_others(one: FaultyQueue) -> None:
     """As after an election: the queue's time stood still and the server's clock is behind."""
     old = one.open(timeout=30)

@@ -64,12 +64,15 @@ class QueueClock:
         """Learn the server's wall clock from a read that began at `asked_at` on ours. A slow read proves little."""
         self._server_ahead = min(max(self._server_ahead, wall - time.time()), wall - asked_at)
 
-    def saw(self, t: float) -> None:
-        """Learn t from a reply, so that the estimate is never behind the database."""
+    def saw(self, t: float, at: float | None = None) -> None:
+        """Learn t from a reply, so that the estimate is never behind the database.
+
+        If t is from an earlier moment, `at` is that moment on the monotonic clock.
+        """
         if self.source is not None:
             self._base = max(self._base, t)
         else:
-            self._base = max(self._base, t - time.monotonic())
+            self._base = max(self._base, t - (time.monotonic() if at is None else at))
 
 
 def needs_jump(reading: Reading, wall: float) -> bool:

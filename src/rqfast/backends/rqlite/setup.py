@@ -213,10 +213,10 @@ class QueueSetup:
 
     async def _register_with_jump(self, lanes: Sequence[str], reading: Reading, wall: float) -> None:
         """Skip the idle time in the same request. If another client is moving the time, follow that one instead."""
-        opening = self.statements.opening
+        opening, at = self.statements.opening, time.monotonic()
         if reading.held:
             await asyncio.sleep(OBSERVE_SECONDS)
-            wall += OBSERVE_SECONDS
+            wall, at = wall + OBSERVE_SECONDS, at + OBSERVE_SECONDS
         jump = [opening["clock_jump"], reading.t, wall, int(reading.held)]
         try:
             await self._write(jump, [opening["clock_jump_guard"], wall], *self._registering(lanes))
@@ -228,7 +228,7 @@ class QueueSetup:
             self.clock.saw(now)
             await self._write(*self._registering(lanes))
         else:
-            self.clock.saw(wall)
+            self.clock.saw(wall, at)
             self.upkeep.postpone()
 
     def _registering(self, lanes: Sequence[str]) -> list[list[Any]]:
