@@ -23,7 +23,7 @@ def start_clock(writer: SqliteWriter, statements: Statements, clock: QueueClock)
     """Set the clock, unless the user has given it a source."""
     if clock.source is not None:
         return
-    # All times below refer to the moment `at`, so it does not matter how long the steps take.
+    # `wall`, `boot` and `start` refer to the moment `at`, so it does not matter how long the steps take.
     reading, at = _read_clock(writer, statements), time.monotonic()
     wall, boot = _clocks_at(at)
     start = time_from_boot(reading, boot) or 0.0
@@ -36,6 +36,7 @@ def start_clock(writer: SqliteWriter, statements: Statements, clock: QueueClock)
         start = max(reading.t, wall)
     writer.transaction([[statements.opening["boot_anchor"], boot[0], start - boot[1], reading.boot_t]])
     anchored = _read_clock(writer, statements)
+    # Another connection may have moved t since `at`, so the new t counts from now.
     clock.saw(time_from_boot(anchored._replace(t=reading.t), boot) or start, at)
     clock.saw(anchored.t)
 
