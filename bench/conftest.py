@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 
 from rqfast.database_url import parse_nodes
-from tests.cluster import find_rqlited
+from tests.support.cluster import find_rqlited
+from tests.support.link import Delays, milliseconds
+from tests.support.older import Older, build
 
 from .harness import selection
 from .harness.best import Best
 from .harness.compare import Comparison
-from .harness.link import Delays, milliseconds
 from .harness.machine import describe, pin_clients, syncs_per_second
-from .harness.older import Older, build
 from .harness.report import Report, print_tables
 from .harness.results import Results
 from .harness.rounds import schedule

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import rqfast
-from tests.cluster import Cluster
+from tests.support.cluster import Cluster
 
 MESSAGE_BYTES, BACKLOG, LINES = 1000, 5000, 10
 PARTS = ("raft.db", "db.sqlite", "db.sqlite-wal", "snapshots", "total")

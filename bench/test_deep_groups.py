@@ -6,15 +6,16 @@ from functools import partial
 
 import pytest
 
+from tests.support.older import Older
+
 from .harness.compare import Comparison
+from .harness.installed_peers import has_redis, on_redis
 from .harness.launch import Program
-from .harness.older import Older
 from .harness.report import Report
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .peers.redis_streams import RedisStreams
 from .programs import deep_groups
-from .test_peers import has_redis, on_redis
 
 pytestmark = [pytest.mark.timeout(1800)]
 ON_FILES_TOO = True

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import AbstractContextManager
-from functools import partial
 
 import pytest
 
-from tests.cluster import NO_SERVER, find_rqlited
+from tests.support.link import Delays
+from tests.support.older import Older
 
-from .harness.compare import RQFAST, Comparison, Sides
+from .harness.compare import RQFAST, Comparison
+from .harness.distance import BASELINE, distant, sides_of
 from .harness.launch import Program
-from .harness.link import Delays
-from .harness.older import Older
 from .harness.report import Report, Row
-from .harness.servers import CurrentServer, Server, running
+from .harness.servers import CurrentServer, Server
 from .harness.sizes import Sizes
 from .programs import distance, single
 
@@ -30,8 +28,6 @@ pytestmark = [
     pytest.mark.parametrize("round_trip", ROUND_TRIPS, ids="at_{}ms".format),
 ]
 
-# In this commit, a group and an import have one request in flight.
-BASELINE = "c8c9c74"
 RESUME = {"resume": "orders"}
 # Each has a title, a program, and a goal for each round trip.
 CASES = {
@@ -48,26 +44,11 @@ RANDOM_CALLS = Program(distance.publish_at_random, 500, {"rate": 200}, groups=10
 MEDIAN = "median of a call"
 
 
-def distant(current_server: CurrentServer, nodes: int, delays: Delays) -> AbstractContextManager[Server]:
-    """Run new nodes that advertise their relays, so that the programs can keep their default options."""
-    if find_rqlited() is None:
-        pytest.skip(NO_SERVER)
-    if any(current_server.delays):
-        pytest.skip("these benchmarks set their own round trips; leave out --rtt")
-    current_server.close()
-    return running(nodes, delays=delays)
-
-
 @pytest.fixture
 def server(current_server: CurrentServer, round_trip: int) -> Iterator[Server]:
     """A node at this distance."""
     with distant(current_server, 1, Delays(round_trip, 0)) as server:
         yield server
-
-
-def sides_of(program: Program, server: Server, sizes: Sizes, older: Older) -> Sides:
-    """Return the program on the working tree and on the older commit."""
-    return {RQFAST: partial(program.run, server, sizes), older.name: partial(program.run, server, sizes, older.source)}
 
 
 @pytest.mark.parametrize("case", CASES)

@@ -6,14 +6,15 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.support.link import Delays
+from tests.support.older import Older
+
 from .harness.compare import RQFAST, Comparison
+from .harness.distance import BASELINE, distant, sides_of
 from .harness.launch import Program
-from .harness.link import Delays
-from .harness.older import Older
 from .harness.servers import CurrentServer, Server
 from .harness.sizes import Sizes
 from .programs import distance
-from .test_distance import BASELINE, distant, sides_of
 
 # The title of each place, its nodes and its round trips.
 PLACES = {

@@ -6,10 +6,11 @@ from functools import partial
 
 import pytest
 
+from tests.support.older import Older
+
 from .harness.compare import LEGACY, Comparison
 from .harness.launch import Program
 from .harness.machine import on_all_cores
-from .harness.older import Older
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .programs import fleet

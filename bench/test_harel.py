@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from rqfast import connect
-from tests.plain import first_node
+from tests.support.plain import first_node
 
 from .harness.compare import RQFAST, add_rates, rounds_of
 from .harness.measure import Cost

@@ -7,9 +7,10 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.support.older import Older
+
 from .harness.compare import Comparison
 from .harness.launch import Program
-from .harness.older import Older
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .programs import orders

@@ -4,23 +4,18 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.older import Older
+
 from .harness.compare import RQFAST, Comparison
+from .harness.distance import BASELINE, CORES, IMPORT, MEDIAN, TAIL, sides_of
 from .harness.launch import Program
-from .harness.older import Older
 from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .programs import live
-from .test_distance import BASELINE, sides_of
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.against, pytest.mark.full, pytest.mark.only(1)]
 
-MEDIAN, TAIL, IMPORT, CORES = (
-    "median delay",
-    "99th percentile of the delay",
-    "rate of the import",
-    "cores of the server",
-)
 # Each has a title, a program, and the goals of its figures.
 CASES = {
     "quiet": ("2 messages a second", Program(live.consume_live, 40, {"rate": 2}), {MEDIAN: 1 / 3}),

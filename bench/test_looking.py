@@ -16,10 +16,10 @@ import pytest
 import rqfast
 from rqfast.testing import Clock
 from rqfast.transport.backlogs import count_backlogs
+from tests.support.older import Older
 
 from .harness.claims import MS, WARM, add_claims, blocks_of, in_turn
 from .harness.launch import CURRENT, ROOT
-from .harness.older import Older
 from .harness.ratio import Ratio
 from .harness.report import Report, Row
 from .harness.rounds import schedule

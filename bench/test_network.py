@@ -9,18 +9,18 @@ from functools import partial
 
 import pytest
 
+from tests.support.link import Delays
+
 from .harness.compare import RQFAST, Comparison, Sides
+from .harness.distance import MEDIAN, TAIL, distant
+from .harness.installed_peers import has_redis, on_redis
 from .harness.launch import Program
-from .harness.link import Delays
 from .harness.machine import on_all_cores
 from .harness.report import Report
 from .harness.servers import CurrentServer, Server
 from .harness.sizes import Sizes
 from .peers.redis_streams import RedisStreams
 from .programs import distance, live, single, streams
-from .test_distance import distant
-from .test_live import MEDIAN, TAIL
-from .test_peers import has_redis, on_redis
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.only(1), pytest.mark.own_server]
 

@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 
 from rqfast import Message, connect_async
-from tests.cluster import find_rqlited, wait_until
+from tests.support.cluster import find_rqlited, wait_until
 
 from .harness.claims import add_claims, claims_in_turn, repeated
 from .harness.report import Report

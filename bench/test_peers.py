@@ -2,27 +2,20 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack, closing
-from dataclasses import replace
-from importlib.util import find_spec
+from contextlib import ExitStack
 from operator import itemgetter
 
 import pytest
 
 from .harness.compare import PER_SECOND
-from .harness.launch import Program
-from .harness.link import Delays, Links
-from .harness.machine import SERVER_CORE, cores, on_all_cores
-from .harness.measure import Cost
+from .harness.installed_peers import available
 from .harness.report import Report, Row
 from .harness.rounds import Pair, schedule
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .peers import huey, jetstream, litequeue, persist_queue, procrastinate, redis_streams, rqfast
-from .peers.peer import Missing, Peer
-from .peers.pinning import pin_process
+from .peers.peer import Peer
 from .peers.rounds import Work, by_64_callers, in_64, in_500, one_by_one, run
-from .peers.servers import started
 
 # The warnings of other packages must not end a run.
 pytestmark = [pytest.mark.timeout(600), pytest.mark.filterwarnings("ignore")]
@@ -32,44 +25,6 @@ STREAMS = (redis_streams.RedisStreams, jetstream.JetStream)
 FILES = (litequeue.LiteQueue, huey.Huey, persist_queue.AckQueue)
 GOALS = {"publish, 64 callers": 2.0, "claim and ack, 64 callers": 1.7}
 ON_NODES, ON_FILE = pytest.mark.only(1, 3), pytest.mark.only(0)
-
-
-def available(stack: ExitStack, report: Report, peers: tuple[type[Peer], ...]) -> dict[type[Peer], str]:
-    """Start the servers of the installed peers, and return their addresses. The report names the missing ones."""
-    addresses = {}
-    for peer in peers:
-        try:
-            version, address = f"{peer.package} {peer.version()}", ""
-            if peer.needs:
-                server = stack.enter_context(started(peer.needs))
-                version, address = f"{version}, {peer.needs} {server.version}", server.address
-                if cores():
-                    pin_process(server.pid, SERVER_CORE)
-        except Missing as missing:
-            report.machine[peer.name] = f"not measured: {missing}"
-        else:
-            report.machine[peer.name] = "; ".join(filter(None, [version, peer.durable("FULL"), peer.cannot]))
-            addresses[peer] = address
-    return addresses
-
-
-def has_redis(report: Report) -> bool:
-    """Return whether Redis and its fast parser are installed. The report names what is missing."""
-    if find_spec("hiredis") is None:
-        report.machine["hiredis"] = "not installed, so programs that need a fast Redis client were not measured"
-        return False
-    with ExitStack() as stack:
-        return bool(available(stack, report, (redis_streams.RedisStreams,)))
-
-
-def on_redis(program: Program, server: Server, sizes: Sizes, report: Report, round_trip: float = 0) -> Cost:
-    """Run a program with the `url` of a new Redis server. A used one would rewrite its growing log meanwhile."""
-    with ExitStack() as stack, closing(Links(Delays(round_trip, 0))) as links:
-        [address] = available(stack, report, (redis_streams.RedisStreams,)).values()
-        # A relay for many connections would take much of the client's core.
-        with on_all_cores():
-            url = links.url(f"redis://{address}")
-        return replace(program, options=program.options | {"url": url}, drains=False).run(server, sizes)
 
 
 @pytest.mark.parametrize(

@@ -8,9 +8,10 @@ from functools import partial
 
 import pytest
 
+from tests.support.older import Older
+
 from .harness.compare import Comparison, Sides
 from .harness.launch import Program
-from .harness.older import Older
 from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes

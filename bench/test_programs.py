@@ -8,10 +8,11 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.support.older import Older
+
 from .harness.compare import LEGACY, Comparison
 from .harness.launch import Program
 from .harness.measure import Cost
-from .harness.older import Older
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .programs import legacy, single

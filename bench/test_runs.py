@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from rqfast import connect
-from tests.cluster import NO_SERVER, Cluster, find_rqlited
+from tests.support.cluster import NO_SERVER, Cluster, find_rqlited
 
 from .harness.compare import PER_SECOND, RQFAST, add_rates, rounds_of
 from .harness.measure import Cost

@@ -12,7 +12,7 @@ import orjson
 import pytest
 
 from rqfast import connect
-from tests.cluster import Cluster
+from tests.support.cluster import Cluster
 
 from .harness.claims import MS
 from .harness.report import Report, Row

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from rqfast import connect_async
-from tests.hub import HubProcess
+from tests.support.hub import HubProcess
 
 from .harness.machine import on_all_cores
 from .harness.measure import quantile

@@ -12,10 +12,10 @@ from typing import NamedTuple
 import pytest
 
 import rqfast
+from tests.support.older import Older
 
 from .harness.compare import Comparison
 from .harness.launch import CURRENT, ROOT, Program
-from .harness.older import Older
 from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes

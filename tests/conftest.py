@@ -10,12 +10,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster import NO_SERVER, Cluster, find_rqlited
-from tests.contract.conftest import ClusterDatabase
-from tests.devserver import DevServer
-from tests.hub import HubProcess
-from tests.loops import make_default
-from tests.selection import MARKS, RUN_ALL, applies, check_ids, place_of, select_tests
+from tests.support.cluster import NO_SERVER, Cluster, find_rqlited
+from tests.support.databases import ClusterDatabase
+from tests.support.devserver import DevServer
+from tests.support.hub import HubProcess
+from tests.support.loops import make_default
+from tests.support.selection import MARKS, RUN_ALL, applies, check_ids, place_of, select_tests
+from tests.support.views import stop_background_loop
 
 # Background processes of a script ignore Ctrl-C. The tests of Ctrl-C would wait forever.
 if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
@@ -123,3 +124,9 @@ def three_nodes(shared_clusters: list[Cluster]) -> Iterator[Cluster]:
     with Cluster(3, args=["-raft-leader-lease-timeout", "1s"]) as cluster:
         shared_clusters.append(cluster)
         yield cluster
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _background_loop() -> Iterator[None]:
+    yield
+    stop_background_loop()

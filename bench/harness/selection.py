@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.cluster import find_rqlited
+from tests.support.cluster import find_rqlited
 
 # A bare `pytest bench/` runs this file. All others have long comparisons.
 SHORT = Path(__file__).resolve().parents[1] / "test_transports.py"

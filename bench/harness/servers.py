@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from tests.cluster import Cluster, Node, find_rqlited, free_port, run_servers_on, wait_until
-from tests.contract.conftest import ClusterDatabase, EmbeddedDatabase
-from tests.devserver import DevDatabase, ask
+from tests.support.cluster import Cluster, Node, find_rqlited, free_port, run_servers_on, wait_until
+from tests.support.databases import ClusterDatabase, EmbeddedDatabase
+from tests.support.devserver import DevDatabase, ask
+from tests.support.link import NO_DELAYS, Delays, Links
 
-from .link import NO_DELAYS, Delays, Links
 from .machine import cores
 
 COUNTED = ("executions", "queries", "requests")

@@ -16,9 +16,9 @@ import requests
 
 from rqfast import ConfigError
 from rqfast.database_url import parse_nodes
+from tests.support.link import Delays, Links
 
 from ..reference import wire
-from .link import Delays, Links
 
 TIMEOUT, PROBE_TIMEOUT = 60, 5
 # A shorter round trip counts as none, because a busy machine alone can cause it.

@@ -17,7 +17,7 @@ from statistics import median
 from rich.console import Console
 from rich.table import Table
 
-from tests.cluster import Cluster, find_rqlited
+from tests.support.cluster import Cluster, find_rqlited
 
 from . import huey, jetstream, litequeue, persist_queue, procrastinate, redis_streams, rqfast, rqlite_clients
 from .callers import AsyncPeer

@@ -12,7 +12,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from tests.cluster import free_port
+from tests.support.cluster import free_port
 
 from .peer import Missing
 

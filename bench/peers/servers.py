@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.cluster import free_port, wait_until
+from tests.support.cluster import free_port, wait_until
 
 from .peer import Missing
 from .postgres import Postgres

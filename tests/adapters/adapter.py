@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, Protocol
+
+from tests.adapters.functions import SECONDS
 
 
 class Adapter(Protocol):
@@ -31,3 +34,12 @@ class Adapter(Protocol):
 
     def worker(self) -> AbstractContextManager[subprocess.Popen[bytes]]:
         """Run a worker in a process of its own, as a user would. It is killed at the end."""
+
+
+def ended(app: Adapter, task: str) -> tuple[str, Any]:
+    """Wait until a task has ended. Return its state and its value."""
+    end = time.monotonic() + SECONDS
+    while (found := app.result(task))[0] == "waiting":
+        assert time.monotonic() < end, f"waited {SECONDS:g} s for a task"
+        time.sleep(0.1)
+    return found

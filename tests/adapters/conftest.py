@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.adapters.adapter import Adapter
+from tests.support.backends import ENGINES
+from tests.support.place import Place
 
 ADAPTERS = sorted(path.stem.removesuffix("_app") for path in Path(__file__).parent.glob("*_app.py"))
 
@@ -29,3 +31,12 @@ def running(adapter: type[Adapter], tmp_path_factory: pytest.TempPathFactory) ->
     app = adapter(tmp_path_factory.mktemp("running"))
     with app.worker():
         yield app
+
+
+@pytest.fixture(params=["embedded", pytest.param("one node", marks=pytest.mark.cluster("one node"))])
+def place(request: pytest.FixtureRequest) -> Iterator[Place]:
+    """A queue in a file and on a node."""
+    found = Place(request.param, ENGINES[request.param](request))
+    yield found
+    found.execute("DROP TABLE IF EXISTS rqfast_results")
+    found.close()

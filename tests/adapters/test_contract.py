@@ -4,23 +4,13 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from tests.adapters.adapter import Adapter
-from tests.adapters.functions import SECONDS, wait_for
+from tests.adapters.adapter import Adapter, ended
+from tests.adapters.functions import wait_for
 
 pytestmark = pytest.mark.slow
-
-
-def ended(app: Adapter, task: str) -> tuple[str, Any]:
-    """Wait until a task has ended. Return its state and its value."""
-    end = time.monotonic() + SECONDS
-    while (found := app.result(task))[0] == "waiting":
-        assert time.monotonic() < end, f"waited {SECONDS:g} s for a task"
-        time.sleep(0.1)
-    return found
 
 
 def test_a_task_runs_once_and_returns_its_result(running: Adapter, tmp_path: Path) -> None:

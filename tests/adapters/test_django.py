@@ -10,9 +10,8 @@ from typing import Any
 
 import pytest
 
-from tests.adapters.adapter import Adapter
+from tests.adapters.adapter import Adapter, ended
 from tests.adapters.functions import wait_for
-from tests.adapters.test_contract import ended
 
 pytest.importorskip("django.tasks", reason="Django 6 is not installed")
 

@@ -19,9 +19,9 @@ from uuid import uuid4
 import pytest
 
 from rqfast import AsyncTransport, ConfigError, Worker, connect, connect_async
-from tests.cluster import Cluster, free_port, wait_until
-from tests.contract.conftest import ClusterDatabase
-from tests.script import run_python
+from tests.support.cluster import Cluster, free_port, wait_until
+from tests.support.databases import ClusterDatabase
+from tests.support.script import run_python
 
 fastapi = pytest.importorskip("fastapi", reason="FastAPI is not installed")
 with warnings.catch_warnings():

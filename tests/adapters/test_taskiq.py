@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import pytest
 
@@ -16,7 +14,6 @@ pytest.importorskip("taskiq")
 
 from taskiq import (
     AcknowledgeType,
-    AsyncBroker,
     Context,
     SimpleRetryMiddleware,
     TaskiqDepends,
@@ -29,43 +26,13 @@ from taskiq.exceptions import SendTaskError
 from taskiq.serializers import PickleSerializer
 
 import rqfast
-from rqfast.adapters.taskiq import RqfastBroker, RqfastResults, RqfastSchedules
+from rqfast.adapters.taskiq import RqfastResults, RqfastSchedules
+from tests.adapters.brokers import is_empty, make_broker, working
 from tests.adapters.taskiq_app import taskiq_worker
-from tests.contract.conftest import ENGINES
-from tests.contract.views import Clock
 from tests.docs.pages import blocks
 from tests.docs.session import Session
-from tests.subscriptions.place import Place, run, until
-
-
-@pytest.fixture(params=["embedded", pytest.param("one node", marks=pytest.mark.cluster("one node"))])
-def place(request: pytest.FixtureRequest) -> Iterator[Place]:
-    """A queue in a file and on a node."""
-    found = Place(request.param, ENGINES[request.param](request))
-    yield found
-    found.execute("DROP TABLE IF EXISTS rqfast_results")
-    found.close()
-
-
-def make_broker(place: Place, **options: Any) -> RqfastBroker:
-    return RqfastBroker(place.url, **{"queue": place.queue, "max_poll": 0.05, **options})
-
-
-@asynccontextmanager
-async def working(*brokers: AsyncBroker, **options: Any) -> AsyncIterator[None]:
-    """Run workers in this process."""
-    for broker in brokers:
-        broker.is_worker_process = True
-        await broker.startup()
-    receivers = [asyncio.create_task(run_receiver_task(one, **options)) for one in brokers]
-    try:
-        yield
-    finally:
-        for broker, receiver in zip(brokers, receivers, strict=True):
-            receiver.cancel()
-            with suppress(asyncio.CancelledError):
-                await receiver
-            await broker.shutdown()
+from tests.support.place import Place, run, until
+from tests.support.views import Clock
 
 
 def test_labels_choose_how_a_task_is_published(place: Place) -> None:
@@ -163,10 +130,6 @@ def test_a_task_that_blocks_the_loop_keeps_its_message(place: Place) -> None:
         assert stolen == [None]
 
     run(scenario())
-
-
-async def is_empty(broker: RqfastBroker) -> bool:
-    return (await broker.queue.stats()).messages == 0
 
 
 @pytest.mark.parametrize("ack_type", AcknowledgeType)

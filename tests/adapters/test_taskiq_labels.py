@@ -17,11 +17,9 @@ from taskiq.serializers import PickleSerializer
 
 from rqfast.adapters.taskiq import RqfastSchedules
 from rqfast.schedules import Rule
-from tests.adapters.test_taskiq import is_empty, make_broker, place, working
-from tests.contract.views import Clock
-from tests.subscriptions.place import Place, run, until
-
-__all__ = ["place"]
+from tests.adapters.brokers import is_empty, make_broker, working
+from tests.support.place import Place, run, until
+from tests.support.views import Clock
 
 # The clock starts at a full hour, and each schedule is due one hour later.
 START, HOUR = 1_699_999_200.0, 3600

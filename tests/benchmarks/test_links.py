@@ -5,8 +5,8 @@ import time
 import pytest
 
 import rqfast
-from bench.harness.link import Delays, Links
-from tests.cluster import Cluster
+from tests.support.cluster import Cluster
+from tests.support.link import Delays, Links
 
 
 @pytest.mark.cluster

@@ -12,8 +12,8 @@ import pytest
 
 import rqfast
 from bench.harness.target import Target
-from tests.cluster import Cluster, free_port, make_certificate
-from tests.proxy import ProxiedCluster, contains
+from tests.support.cluster import Cluster, free_port, make_certificate
+from tests.support.proxy import ProxiedCluster, contains
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -6,16 +6,14 @@ import asyncio
 import os
 import secrets
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-import rqfast
 from rqfast.backends.schema_admin import drop_queue
 from rqfast.database_url import parse_database_url
 from rqfast.transport.subscriptions import paused_names, set_paused
+from tests.cli.place import Place
 
 collect_ignore: list[str] = []
 try:
@@ -36,29 +34,6 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("TERM", "xterm-256color")
     monkeypatch.setenv("COLUMNS", "80")
     return tmp_path
-
-
-@dataclass(frozen=True)
-class Place:
-    """An empty queue.
-
-    Attributes:
-        url, name: its database and its name.
-        folder: the working folder of the test.
-    """
-
-    url: str
-    name: str
-    folder: Path
-
-    @property
-    def options(self) -> tuple[str, ...]:
-        """The options that select this queue."""
-        return "--url", self.url, "--queue", self.name
-
-    def open(self) -> rqfast.Transport[Any]:
-        """Open the queue."""
-        return rqfast.connect(self.url, queue=self.name)
 
 
 ENGINES = ["embedded", pytest.param("one node", marks=pytest.mark.cluster("one node"))]

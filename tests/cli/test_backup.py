@@ -4,60 +4,19 @@ import json
 import os
 import sqlite3
 import threading
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
 
 import rqfast
-from tests.cli.command import Ran, call
-from tests.cluster import Cluster, Node, wait_until
+from tests.cli.backups import DAMAGE, backup, behind_proxy, dump, events, publish, restore
+from tests.cli.backups import url as url
 from tests.docs.pages import blocks
-from tests.proxy import Proxy
-
-DAMAGE = {
-    "empty": lambda data: b"",
-    "text": lambda data: b"DROP TABLE messages;" * 100,
-    "half": lambda data: data[: len(data) // 2],
-    "last byte": lambda data: data[:-1],
-    "one page": lambda data: data[:4096] + b"\xff" * 4096 + data[8192:],
-}
-
-
-@pytest.fixture(params=["file", pytest.param("node", marks=pytest.mark.cluster("one node"))])
-def url(request: pytest.FixtureRequest) -> Iterator[str]:
-    """An empty database. A restore would destroy the queues of other tests on a shared node."""
-    if request.param == "file":
-        yield "q.db"
-    else:
-        with Cluster(1) as cluster:
-            yield cluster.url
-
-
-def backup(url: str, file: str = "backup.db") -> Ran:
-    return call("backup", file, "--url", url)
-
-
-def restore(url: str, file: str = "backup.db") -> Ran:
-    return call("restore", file, "--url", url, "--yes")
-
-
-def publish(url: str, *events: object) -> None:
-    with rqfast.connect(url) as queue:
-        queue.publish_many(("a", event) for event in events)
-
-
-def events(url: str) -> list[object]:
-    with rqfast.connect(url, create=False) as queue:
-        return [message.event for message in queue.peek("a", 100)]
-
-
-def dump(file: str) -> list[str]:
-    with closing(sqlite3.connect(file)) as db:
-        return list(db.iterdump())
+from tests.support.cluster import Cluster, Node, wait_until
+from tests.support.command import call
 
 
 def test_a_queue_moves_there_and_back_with_all_its_state(url: str) -> None:
@@ -235,14 +194,6 @@ def test_an_idle_cluster_answers_after_a_node_has_joined() -> None:
 def _users(folder: Path, users: list[object]) -> list[str]:
     (folder / "users.json").write_text(json.dumps(users))
     return ["-auth", str(folder / "users.json"), "-join-as", "node", "-raft-leader-lease-timeout", "1s"]
-
-
-@contextmanager
-def behind_proxy() -> Iterator[Proxy]:
-    """Start a node that clients know only by the address of a proxy."""
-    with Cluster(1) as cluster, Proxy("127.0.0.1", cluster.nodes[0].http_port) as proxy:
-        proxy.addresses[f"127.0.0.1:{cluster.nodes[0].http_port}"] = f"127.0.0.1:{proxy.port}"
-        yield proxy
 
 
 @pytest.mark.cluster("one node")

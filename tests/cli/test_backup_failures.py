@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.command import SECONDS, call, environment, rqfast_command
-from tests.cli.test_backup import backup, behind_proxy, dump, events, publish, restore
-from tests.cli.test_backup import url as url
-from tests.cluster import Cluster
-from tests.proxy import Exchange
+from tests.cli.backups import backup, behind_proxy, dump, events, publish, restore
+from tests.cli.backups import url as url
+from tests.support.cluster import Cluster
+from tests.support.command import SECONDS, call, environment, rqfast_command
+from tests.support.proxy import Exchange
 
 needs_unix = pytest.mark.skipif(sys.platform == "win32", reason="needs SIGKILL and limits")
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.test_backup import DAMAGE, backup, dump, events, publish, restore
-from tests.cluster import Cluster
+from tests.cli.backups import DAMAGE, backup, dump, events, publish, restore
+from tests.support.cluster import Cluster
 
 
 @pytest.mark.cluster("one node")

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.command import call
-from tests.cli.test_backup import DAMAGE, backup, events, publish, restore
-from tests.cluster import Cluster
+from tests.cli.backups import DAMAGE, backup, events, publish, restore
+from tests.support.cluster import Cluster
+from tests.support.command import call
 
 ROWS = "INSERT INTO t(a) VALUES('2024-01-01 10:00:00.5'),('2025-01-01 10:00:00.5')"
 # Each of these needs SQLite 3.42 to 3.48. The first word is what an older one cannot check.

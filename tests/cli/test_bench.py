@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.command import COMMAND, SECONDS, call, environment
-from tests.cli.conftest import Place
+from tests.cli.place import Place
+from tests.support.command import COMMAND, SECONDS, call, environment
 
 pytestmark = pytest.mark.slow
 

@@ -18,9 +18,9 @@ import rqfast
 from rqfast.cli.commands import NAMES
 from rqfast.cli.common.console import redact_url
 from rqfast.cli.common.exit_codes import epilog
-from tests.cli.command import COMMAND, SECONDS, call, commands, environment
-from tests.devserver import DevServer
 from tests.security.strangers import Answer, Stranger
+from tests.support.command import COMMAND, SECONDS, call, commands, environment
+from tests.support.devserver import DevServer
 
 SMALL = 200
 

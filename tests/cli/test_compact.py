@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.cli.command import COMMAND, Ran, call, environment
-from tests.cluster import wait_until
-from tests.contract.storage import filled, small_disk
+from tests.support.cluster import wait_until
+from tests.support.command import COMMAND, Ran, call, environment
+from tests.support.storage import filled, small_disk
 
 EVENT = "x" * 10_000
 OWN = """

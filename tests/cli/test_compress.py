@@ -7,8 +7,8 @@ import json
 import pytest
 
 import rqfast
-from tests.cli.command import call
-from tests.large_events import ZSTD, order
+from tests.support.command import call
+from tests.support.large_events import ZSTD, order
 
 pytest.importorskip(ZSTD)
 

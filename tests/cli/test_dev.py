@@ -14,7 +14,7 @@ import pytest
 import rqfast
 from rqfast.cli.dev import banner
 from rqfast.devserver import DevServer
-from tests.cli.command import SECONDS, environment, rqfast_command
+from tests.support.command import SECONDS, environment, rqfast_command
 
 
 @contextmanager

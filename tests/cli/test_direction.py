@@ -6,8 +6,8 @@ import subprocess
 import pytest
 
 import rqfast
-from tests.cli.command import call
-from tests.reports import report
+from tests.support.command import call
+from tests.support.reports import report
 from tests.web.incident import dead_letter
 
 CONTROLS = "\u061c\u200e\u200f\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069"

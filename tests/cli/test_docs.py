@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from rqfast.cli.common.exit_codes import COMMAND_MEANINGS, MEANINGS, describe_codes
-from tests.cli.command import Ran, call, commands, rqfast_command
 from tests.docs.pages import blocks
 from tests.docs.session import commands as shown_commands
+from tests.support.command import Ran, call, commands, rqfast_command
 
 DOCS = Path(__file__).parents[2] / "docs" / "cli.md"
 # Examples that run for a long time or need another program.

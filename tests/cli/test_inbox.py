@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.command import call
+from tests.support.command import call
 
 TABLE = (
     "CREATE TABLE jobs(id INTEGER PRIMARY KEY, target TEXT NOT NULL, attempt INT, locked_until REAL, token TEXT, "

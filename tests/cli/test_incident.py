@@ -3,8 +3,8 @@
 import pytest
 
 import rqfast
-from tests.cli.command import TerminalStream, call
-from tests.cluster import wait_until
+from tests.support.cluster import wait_until
+from tests.support.command import TerminalStream, call
 from tests.web.incident import dead_letter, running, shop
 
 

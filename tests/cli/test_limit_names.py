@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cli.command import call
+from tests.support.command import call
 
 
 @pytest.mark.parametrize("prefix", ["a/", "", "a*"])

@@ -14,11 +14,11 @@ import rqfast
 from rqfast.cli.top.data import Snapshot, TopPoller
 from rqfast.cli.top.screen import View, draw
 from rqfast.verify.report import NodeState
-from tests.cli.command import call
-from tests.cli.conftest import Place
-from tests.cluster import Cluster, wait_until
-from tests.devserver import DevServer
-from tests.proxy import Proxy
+from tests.cli.place import Place
+from tests.support.cluster import Cluster, wait_until
+from tests.support.command import call
+from tests.support.devserver import DevServer
+from tests.support.proxy import Proxy
 
 RED = "\x1b[31mred"
 SHOWN = "\\x1b[31mred"

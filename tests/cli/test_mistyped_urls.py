@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cli.command import call
-from tests.cli.conftest import Place
+from tests.cli.place import Place
+from tests.support.command import call
 
 MISTAKES = {
     "without a scheme": [

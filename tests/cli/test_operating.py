@@ -6,8 +6,8 @@ from datetime import timedelta
 
 import pytest
 
-from tests.cli.command import call
-from tests.cli.conftest import Place
+from tests.cli.place import Place
+from tests.support.command import call
 
 GROUP = "[b]g\x07"
 SHOWN = "[b]g\\x07"

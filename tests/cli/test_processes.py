@@ -10,8 +10,8 @@ from contextlib import contextmanager, suppress
 import pytest
 
 import rqfast
-from tests.cli.command import SECONDS, environment
-from tests.cli.test_work import pids, runs, wait
+from tests.cli.workers import pids, runs, wait
+from tests.support.command import SECONDS, environment
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform == "win32", reason="sends signals")]
 

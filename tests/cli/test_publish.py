@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cli.command import COMMAND, SECONDS, call, environment
-from tests.cli.conftest import Place
-from tests.devserver import DevServer
+from tests.cli.place import Place
+from tests.support.command import COMMAND, SECONDS, call, environment
+from tests.support.devserver import DevServer
 
 ROWS = [{"customer": n % 7, "n": n} for n in range(500)]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cli.command import call
+from tests.support.command import call
 
 pytestmark = pytest.mark.usefixtures("folder")
 
@@ -208,7 +208,7 @@ def test_nesting():
 
 CAPPED = """
 import resource, sys
-from tests.cli.command import call
+from tests.support.command import call
 call("publish", "g", "1", "--url", "q.db", "--create")
 cap = int(open("/proc/self/statm").read().split()[5]) * resource.getpagesize() + (250 << 20)
 resource.setrlimit(resource.RLIMIT_DATA, (cap, cap))

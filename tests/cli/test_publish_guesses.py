@@ -7,8 +7,8 @@ import random
 import pytest
 
 import rqfast
-from tests.cli.command import call
-from tests.selection import size
+from tests.support.command import call
+from tests.support.selection import size
 
 pytestmark = pytest.mark.usefixtures("folder")
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.cli.command import call
+from tests.support.command import call
 
 BIG = 89490200001234567891
 PUBLISH = ["publish", "--url", "q.db", "--create"]

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cli.command import call
+from tests.support.command import call
 
 pytestmark = pytest.mark.usefixtures("folder")
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cli.command import Ran, call
-from tests.cli.conftest import Place
+from tests.cli.place import Place
+from tests.support.command import Ran, call
 
 RUN = "7603d857fef16c80"
 # The files as that release wrote them. Only SOURCE and TARGET depend on the test.

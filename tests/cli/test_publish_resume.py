@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 import pytest
 
 import rqfast
-from tests.cli.command import COMMAND, call, environment
-from tests.cluster import wait_until
-from tests.proxy import Proxy, contains
+from tests.support.cluster import wait_until
+from tests.support.command import COMMAND, call, environment
+from tests.support.proxy import Proxy, contains
 
 OPTIONS = ("--file", "input", "--group-field", "g", "--resume", "state")
 STATE = Path("state")

@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import rqfast
-from tests.cli.command import COMMAND, call
+from tests.support.command import COMMAND, call
 
 pytestmark = pytest.mark.usefixtures("folder")
 

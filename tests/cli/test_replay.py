@@ -10,9 +10,9 @@ import pytest
 
 import rqfast
 from rqfast.devserver import DevServer
-from tests.cli.command import COMMAND, call, environment, rqfast_command
-from tests.contract.views import Clock
-from tests.proxy import Proxy, contains
+from tests.support.command import COMMAND, call, environment, rqfast_command
+from tests.support.proxy import Proxy, contains
+from tests.support.views import Clock
 
 START = datetime.now(UTC).replace(microsecond=0) - timedelta(hours=30)
 

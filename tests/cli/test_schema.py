@@ -8,8 +8,8 @@ from contextlib import closing
 import rqfast
 from rqfast.sql.migrations import SCHEMA_VERSION
 from rqfast.sql.names import table_names
-from tests.cli.command import call
-from tests.cli.conftest import Place
+from tests.cli.place import Place
+from tests.support.command import call
 
 PLAIN = (
     "CREATE TABLE messages(seq INTEGER PRIMARY KEY AUTOINCREMENT, group_id TEXT NOT NULL, event TEXT NOT NULL, "

@@ -6,9 +6,9 @@ import time
 import pytest
 
 import rqfast
-from tests.cli.command import call
-from tests.cluster import wait_until
-from tests.reports import report, reporting
+from tests.support.cluster import wait_until
+from tests.support.command import call
+from tests.support.reports import report, reporting
 from tests.web.incident import dead_letter
 
 BILLING = {"billing": {"prefix": "billing/"}}

@@ -10,9 +10,9 @@ import pytest
 
 import rqfast
 from rqfast.cli.common.console import ellipsize_middle
-from tests.cli.command import Terminal, call
-from tests.cli.conftest import Place
-from tests.devserver import DevServer
+from tests.cli.place import Place
+from tests.support.command import Terminal, call
+from tests.support.devserver import DevServer
 
 pytestmark = pytest.mark.skipif(importlib.util.find_spec("pty") is None, reason="needs a pseudo-terminal")
 

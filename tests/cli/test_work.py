@@ -9,18 +9,18 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 import rqfast
-from tests.cli.command import COMMAND, SECONDS, call, environment, rqfast_command
-from tests.cli.conftest import Place
-from tests.cluster import free_port
+from tests.cli.place import Place
+from tests.cli.workers import done, pids, runs, wait
+from tests.support.cluster import free_port
+from tests.support.command import COMMAND, SECONDS, call, environment, rqfast_command
 
 # The handler records each message and the process that handled it.
 JOBS = """
@@ -65,21 +65,6 @@ def working(folder: Path, *arguments: str, visibility: int = 2) -> Iterator[subp
             yield process
         finally:
             process.kill()
-
-
-def done(folder: Path) -> list[list[str]]:
-    """Return event, process and version of each handled message."""
-    path = folder / "done.txt"
-    return [line.split() for line in path.read_text().splitlines()] if path.exists() else []
-
-
-def wait(folder: Path, what: str, test: Callable[[], bool]) -> None:
-    """Wait until `test` returns True."""
-    end = time.monotonic() + SECONDS
-    while not test():
-        said = (folder / "work.log").read_text()[-2000:]
-        assert time.monotonic() < end, f"waited {SECONDS:g} s for {what}; done {done(folder)}; said {said}"
-        time.sleep(0.05)
 
 
 def stopped(process: subprocess.Popen[str], number: int) -> tuple[int, str]:
@@ -232,11 +217,6 @@ def test_several_that_cannot_start_are_given_up(folder: Path) -> None:
     assert "every process failed to start 3 times in a row, giving up\n" in ran.stderr
 
 
-def pids(folder: Path) -> list[int]:
-    """Return the process ids of all workers started so far."""
-    return [int(pid) for pid in re.findall(r" pid ([0-9]+)\n", (folder / "work.log").read_text())]
-
-
 @pytest.mark.slow
 def test_workers_end_with_what_started_them_and_by_themselves(folder: Path) -> None:
     with rqfast.connect("q.db") as transport, working(folder, "--url", "q.db", "--processes", "2") as process:
@@ -251,16 +231,6 @@ def test_workers_end_with_what_started_them_and_by_themselves(folder: Path) -> N
     with rqfast.connect("q.db") as transport, working(folder, "--url", "q.db", "--reload", "--json") as process:
         assert process.wait(SECONDS) == 0, (folder / "work.log").read_text()
     assert "process 1 has finished" in (folder / "work.log").read_text()
-
-
-def runs(pid: int) -> bool:
-    """Return True if the process exists and is not a zombie."""
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    stat = Path(f"/proc/{pid}/stat")
-    return not stat.exists() or ") Z " not in stat.read_text()
 
 
 @pytest.mark.slow

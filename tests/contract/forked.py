@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import rqfast
-from tests.contract.views import Address, View, open_address
+from tests.support.views import Address, View, open_address
 
 CHILD_SECONDS = 20
 FORKS = 12

@@ -15,7 +15,7 @@ from types import FrameType
 from typing import Any
 
 import rqfast
-from tests.contract.views import Address, View, open_address
+from tests.support.views import Address, View, open_address
 
 HAS_TIMER = hasattr(signal, "setitimer")
 INTERRUPTED = "interrupted"

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import contextmanager
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 import rqfast
-from tests.contract.views import Clock, Lease, View
+from tests.support.views import Clock, Lease, View
 
 GROUP = "g"
 
@@ -116,3 +118,22 @@ def settles(view: View, lease: Lease) -> bool:
     except rqfast.LeaseLost:
         return False
     return True
+
+
+ALWAYS = {"since": datetime(2000, 1, 1, tzinfo=UTC), "until": datetime(2100, 1, 1, tzinfo=UTC)}
+
+
+@contextmanager
+def ending_after(q, steps):
+    """Let this many steps of operating calls succeed. Each clears its list of rows at its end."""
+    counter, trigger = q.table("lane")[:-1] + '_counter"', q.table("lane")[:-1] + '_interrupt"'
+    q.execute(f"CREATE TABLE {counter} AS SELECT {steps} AS steps")
+    q.execute(
+        f"CREATE TRIGGER {trigger} AFTER UPDATE OF picked ON {q.table('lane')} WHEN NEW.picked IS NULL BEGIN "
+        f"SELECT RAISE(ABORT,'interrupted') FROM {counter} WHERE steps=0; UPDATE {counter} SET steps=steps-1; END"
+    )
+    try:
+        yield
+    finally:
+        q.execute(f"DROP TRIGGER {trigger}")
+        q.execute(f"DROP TABLE {counter}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tests.contract.views import Lease, Queue, Row, View
+from tests.support.views import Lease, Queue, Row, View
 
 Settle = Callable[[View, Lease], object]
 

@@ -12,7 +12,7 @@ import pytest
 
 import rqfast
 from rqfast import Message
-from tests.contract.views import Lease, Queue
+from tests.support.views import Lease, Queue
 
 ORDERS = "own_orders"
 

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.conftest import ENGINES
-from tests.contract.views import Queue, queue_name, run_async
+from tests.support.backends import ENGINES
+from tests.support.views import Queue, queue_name, run_async
 
 GROUPS = 3
 STREAMS = 12

@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from rqfast import InvalidMessage
-from tests.contract.views import Queue
+from tests.support.views import Queue
 
 
 def test_a_claim_takes_only_the_chosen_groups(q: Queue) -> None:

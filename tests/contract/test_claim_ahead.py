@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cluster import wait_until
-from tests.contract.views import Clock, Queue
-from tests.script import run_python
+from tests.support.cluster import wait_until
+from tests.support.script import run_python
+from tests.support.views import Clock, Queue
 
 AHEAD = {"claim_ahead": 8, "ack_soon": True}
 

@@ -8,7 +8,7 @@ import pytest
 
 import rqfast
 from rqfast import InvalidMessage, LeaseLost
-from tests.contract.views import Clock, Lease, Queue, View
+from tests.support.views import Clock, Lease, Queue, View
 
 
 def claimed(view: View, most: int = 100, **options: object) -> dict[str, Lease]:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from rqfast import AsyncRqliteTransport, CallFuture, Closed, connect, connect_async
-from tests.contract.views import Queue, run_async
+from tests.support.views import Queue, run_async
 
 
 @pytest.mark.not_on("sync", reason="a call has ended when it returns")

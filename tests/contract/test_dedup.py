@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from rqfast import ConfigError, Message
-from tests.contract.views import Clock, Lease, Queue, View
+from tests.support.views import Clock, Lease, Queue, View
 
 
 def take(view: View) -> Lease:

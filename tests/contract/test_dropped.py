@@ -16,9 +16,9 @@ import pytest
 
 import rqfast
 from tests.contract.fork_safety import check_file
-from tests.contract.test_fork_safety import run
-from tests.contract.test_left_behind import open_files
-from tests.hub import HubInThread
+from tests.contract.resources import open_files
+from tests.support.hub import HubInThread
+from tests.support.processes import run
 
 pytestmark = pytest.mark.slow
 

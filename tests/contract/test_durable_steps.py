@@ -6,7 +6,7 @@ import pytest
 
 from rqfast import InvalidMessage, LeaseLost
 from rqfast.validation import MAX_STEP_RESULT
-from tests.contract.views import Clock, Lease, Queue, View
+from tests.support.views import Clock, Lease, Queue, View
 
 
 def claimed(view: View, worker: str = "w") -> Lease:

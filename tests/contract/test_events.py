@@ -10,7 +10,7 @@ import orjson
 import pytest
 
 from rqfast import InvalidMessage
-from tests.contract.views import Lease, Queue, View
+from tests.support.views import Lease, Queue, View
 
 VALUES: dict[str, object] = {
     "an int": 1,

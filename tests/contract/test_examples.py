@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.contract.conftest import BOTH
-from tests.contract.views import Queue, queue_name
 from tests.docs.pages import Block, blocks
 from tests.docs.programs import run_programs
-from tests.script import run_python
+from tests.support.backends import BOTH
+from tests.support.script import run_python
+from tests.support.views import Queue, queue_name
 
 URL = '"queue.db"'
 EXAMPLES = [

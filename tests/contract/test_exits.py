@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster import wait_until
 from tests.contract import exiting
-from tests.contract.conftest import COLOURS, ENGINES
-from tests.contract.views import Queue, queue_name
+from tests.support.backends import COLOURS, ENGINES
+from tests.support.cluster import wait_until
+from tests.support.views import Queue, queue_name
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.name != "posix", reason="Windows has no POSIX signals")]
 

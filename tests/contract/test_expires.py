@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from rqfast import Message
-from tests.contract.views import Clock, Queue
+from tests.support.views import Clock, Queue
 
 T = 1_700_000_000.0
 

@@ -7,7 +7,7 @@ import pytest
 
 from rqfast import Lease as MadeLease
 from rqfast import LeaseLost
-from tests.contract.views import Clock, Lease, Queue, Row, View
+from tests.support.views import Clock, Lease, Queue, Row, View
 
 Settle = Callable[[View, Lease], object]
 SettleMany = Callable[[View, list[Lease]], list[Lease]]

@@ -20,10 +20,10 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.cli.command import rqfast_command
-from tests.cluster import wait_until
-from tests.contract.processes import CONTEXT, HAS_FORK, join_all
-from tests.script import run_python
+from tests.support.cluster import wait_until
+from tests.support.command import rqfast_command
+from tests.support.processes import CONTEXT, HAS_FORK, join_all
+from tests.support.script import run_python
 
 pytestmark = pytest.mark.slow
 

@@ -15,12 +15,12 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.cli.command import call
-from tests.cluster import wait_until
-from tests.contract.storage import small_disk
-from tests.contract.views import Address, View, open_address
-from tests.hub import HubInThread
-from tests.time_limit import within
+from tests.support.cluster import wait_until
+from tests.support.command import call
+from tests.support.hub import HubInThread
+from tests.support.storage import small_disk
+from tests.support.time_limit import within
+from tests.support.views import Address, View, open_address
 
 MB, EVENT = 1 << 20, "x" * 10_000
 MODES = ["sync", "async"] if sys.platform == "win32" else ["sync", "async", "hub"]

@@ -11,7 +11,7 @@ import pytest
 import rqfast
 from rqfast.backends.sqlite.files import CHECK_INTERVAL
 from tests.contract.fork_safety import check_file
-from tests.contract.test_fork_safety import run
+from tests.support.processes import run
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot remove open files")
 

@@ -16,10 +16,10 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.cli.command import call
-from tests.cluster import wait_until
-from tests.contract.views import Address, View, open_address
-from tests.hub import HubInThread
+from tests.support.cluster import wait_until
+from tests.support.command import call
+from tests.support.hub import HubInThread
+from tests.support.views import Address, View, open_address
 
 MESSAGES, EVENT = 2000, "x" * 10_000
 SMALL = 3_000_000

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from rqfast import FoundMessage, InvalidMessage, Message
-from tests.contract.views import Lease, Queue, View
+from tests.support.views import Lease, Queue, View
 
 
 def states(view: View, key: str) -> list[tuple[int, str]]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
 from itertools import permutations, product
 from pathlib import Path
 from typing import Any
@@ -12,8 +11,8 @@ import pytest
 
 from tests.contract import fork_safety as programs
 from tests.contract.fork_safety import ENDINGS, ROLES
-from tests.contract.processes import CONTEXT, HAS_FORK, join_all
-from tests.hub import HubInThread
+from tests.support.hub import HubInThread
+from tests.support.processes import HAS_FORK, run
 
 pytestmark = pytest.mark.skipif(not HAS_FORK, reason="Windows has no fork")
 
@@ -23,12 +22,6 @@ OTHER_KINDS = ["connects again", "on a loop", *CROSSING]
 
 in_each_order = pytest.mark.parametrize("order", list(permutations(ROLES)), ids="-".join)
 on_both_dispatchers = pytest.mark.parametrize("options", [{}, {"ack_soon": True}], ids=["plain", "on a loop"])
-
-
-def run(program: Callable[..., None], *arguments: Any) -> None:
-    process = CONTEXT.Process(target=program, args=arguments, daemon=True)
-    process.start()
-    join_all([process], 110)
 
 
 @pytest.mark.slow

@@ -11,10 +11,11 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.conftest import ENGINES, EmbeddedDatabase
 from tests.contract.forked import FORKS, fork_and_fail, fork_elsewhere, fork_on_a_loop, fork_while_busy
-from tests.contract.processes import CONTEXT, HAS_FORK, join_all
-from tests.contract.views import Queue, queue_name, run_async
+from tests.support.backends import ENGINES
+from tests.support.databases import EmbeddedDatabase
+from tests.support.processes import CONTEXT, HAS_FORK, join_all
+from tests.support.views import Queue, queue_name, run_async
 
 pytestmark = pytest.mark.skipif(not HAS_FORK, reason="Windows has no fork")
 

@@ -14,11 +14,11 @@ import pytest
 
 import rqfast
 from rqfast import Column, PublishIncomplete, StatementError, Unavailable
-from tests.cli.command import call
-from tests.contract.processes import CONTEXT, join_all
-from tests.contract.storage import small_disk
-from tests.contract.views import Address, View, open_address
-from tests.hub import HubInThread
+from tests.support.command import call
+from tests.support.hub import HubInThread
+from tests.support.processes import CONTEXT, join_all
+from tests.support.storage import small_disk
+from tests.support.views import Address, View, open_address
 
 REFUSED = "disk is full, except for .* let workers finish messages"
 EVENT = "x" * 10_000

@@ -3,7 +3,7 @@
 import pytest
 
 from rqfast import InvalidMessage
-from tests.contract.views import Lease, Queue, View
+from tests.support.views import Lease, Queue, View
 
 NAMES: dict[str, str] = {
     "single quote": "o'clock",

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.conftest import ENGINES, IN_PROCESS
-from tests.contract.views import queue_name
-from tests.script import run_python
+from tests.support.backends import ENGINES, IN_PROCESS
+from tests.support.script import run_python
+from tests.support.views import queue_name
 
 KINDS: tuple[Any, ...] = (
     rqfast.RqliteTransport,

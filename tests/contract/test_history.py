@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from rqfast import InvalidMessage
-from tests.contract.views import Clock, Queue, View
+from tests.support.views import Clock, Queue, View
 
 DAY = 86400.0
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.contract.processes import remotes
-from tests.contract.views import Clock, Lease, Queue, View
-from tests.time_limit import within
+from tests.support.processes import remotes
+from tests.support.time_limit import within
+from tests.support.views import Clock, Lease, Queue, View
 
 WAIT = 30.0  # for claims that must wake up: only a failing test takes as long
 NEVER = 600.0  # max_poll where only a notification may wake a claim, not polling

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from rqfast import LeaseLost, Message
-from tests.contract.views import Clock, Lease, Queue, View, queue_name
+from tests.support.views import Clock, Lease, Queue, View, queue_name
 
 MODES = ("skip", "replace")
 

@@ -10,7 +10,7 @@ import pytest
 
 from rqfast import ConfigError, InvalidMessage, Message, PublishIncomplete
 from rqfast import Lease as MadeLease
-from tests.contract.views import Lease, Queue, Row, View, open_address
+from tests.support.views import Lease, Queue, Row, View, open_address
 
 Call = Callable[[View, Lease, Any], object]
 

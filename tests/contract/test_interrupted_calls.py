@@ -8,36 +8,18 @@ from __future__ import annotations
 import itertools
 from collections import Counter
 from collections.abc import Callable
-from contextlib import contextmanager
-from datetime import UTC, datetime
 from typing import NamedTuple
 
 import pytest
 
 from rqfast import Message, RqfastError
 from rqfast.sql import Statements
-from tests.cli.command import call
+from tests.contract.operating import ALWAYS, ending_after
+from tests.support.command import call
 
 # Three steps.
 COUNT = 4500
 LIMITED = "customer/"
-ALWAYS = {"since": datetime(2000, 1, 1, tzinfo=UTC), "until": datetime(2100, 1, 1, tzinfo=UTC)}
-
-
-@contextmanager
-def ending_after(q, steps):
-    """Let this many steps of operating calls succeed. Each clears its list of rows at its end."""
-    counter, trigger = q.table("lane")[:-1] + '_counter"', q.table("lane")[:-1] + '_interrupt"'
-    q.execute(f"CREATE TABLE {counter} AS SELECT {steps} AS steps")
-    q.execute(
-        f"CREATE TRIGGER {trigger} AFTER UPDATE OF picked ON {q.table('lane')} WHEN NEW.picked IS NULL BEGIN "
-        f"SELECT RAISE(ABORT,'interrupted') FROM {counter} WHERE steps=0; UPDATE {counter} SET steps=steps-1; END"
-    )
-    try:
-        yield
-    finally:
-        q.execute(f"DROP TRIGGER {trigger}")
-        q.execute(f"DROP TABLE {counter}")
 
 
 def command(q, *words):

@@ -12,10 +12,10 @@ import pytest
 
 import rqfast
 from tests.contract.at_line import run_at_each_line
-from tests.contract.conftest import ENGINES
 from tests.contract.interrupted import HAS_TIMER, HUNG_SECONDS, STREAM, Report, run_interrupted
-from tests.contract.processes import CONTEXT, join_all
-from tests.contract.views import Queue, View, queue_name
+from tests.support.backends import ENGINES
+from tests.support.processes import CONTEXT, join_all
+from tests.support.views import Queue, View, queue_name
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not HAS_TIMER, reason="Windows has no setitimer")]
 

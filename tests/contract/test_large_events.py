@@ -15,7 +15,7 @@ import pytest
 
 import rqfast
 from rqfast import ConfigError, InvalidMessage, LeaseLost, Message, PublishIncomplete
-from tests.large_events import ZSTD, order, packed
+from tests.support.large_events import ZSTD, order, packed
 
 LIMIT = 16 << 20
 

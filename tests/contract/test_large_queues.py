@@ -10,8 +10,8 @@ from collections import Counter
 import pytest
 
 from rqfast import Database, Message
-from tests.cli.command import call
-from tests.selection import size
+from tests.support.command import call
+from tests.support.selection import size
 
 TENANTS, GROUPS = 12, 3000
 

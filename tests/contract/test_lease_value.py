@@ -6,7 +6,7 @@ import pickle
 import pytest
 
 from rqfast import InvalidMessage, Lease, LeaseLost
-from tests.contract.views import Clock, Queue, View
+from tests.support.views import Clock, Queue, View
 
 
 def take(view: View, visibility: float = 30.0) -> Lease:

@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from rqfast import LeaseLost
-from tests.contract.views import Clock, Lease, Queue, View
+from tests.support.views import Clock, Lease, Queue, View
 
 
 def take(view: View, visibility: float | timedelta = 30.0, worker_id: str | None = "w") -> Lease:

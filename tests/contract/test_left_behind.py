@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import os
 import sys
 import threading
 import time
@@ -12,15 +11,15 @@ import warnings
 from collections import defaultdict
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
 
 import rqfast
 from rqfast.call_future import wait_until_done
-from tests.contract.conftest import ENGINES
-from tests.contract.views import Queue, View, queue_name
+from tests.contract.resources import memory, open_files
+from tests.support.backends import ENGINES
+from tests.support.views import Queue, View, queue_name
 
 pytestmark = pytest.mark.slow
 
@@ -62,19 +61,6 @@ def files() -> int:
     """Count open files and sockets. Return 0 if the system does not show them."""
     gc.collect()
     return open_files()
-
-
-def open_files() -> int:
-    """Count open files without garbage collection."""
-    folder = Path("/proc/self/fd")
-    return len(list(folder.iterdir())) if folder.exists() else 0
-
-
-def memory() -> int:
-    """Return the resident memory in bytes, or 0 if unknown."""
-    gc.collect()
-    statm = Path("/proc/self/statm")
-    return int(statm.read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") if statm.exists() else 0
 
 
 async def cancel_claims(transport: Any, count: int) -> None:

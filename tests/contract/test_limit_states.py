@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.contract.views import Clock, Queue, View
+from tests.support.views import Clock, Queue, View
 
 
 def fill(view: View, *groups: str) -> None:

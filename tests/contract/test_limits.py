@@ -11,9 +11,9 @@ import pytest
 
 import rqfast
 from rqfast import InvalidMessage, Message, PublishIncomplete
-from tests.contract.conftest import ENGINES
-from tests.contract.test_left_behind import memory
-from tests.contract.views import Clock, Queue, queue_name
+from tests.contract.resources import memory
+from tests.support.backends import ENGINES
+from tests.support.views import Clock, Queue, queue_name
 
 MOST = 16 << 20
 GROUPS = 100_000

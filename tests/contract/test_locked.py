@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -14,18 +13,10 @@ import pytest
 
 import rqfast
 from rqfast.call_future import wait_until_done
-from tests.cluster import wait_until
-from tests.contract.conftest import COLOURS
-from tests.contract.views import Address, open_address
-
-
-@contextmanager
-def held(path: Path) -> Iterator[sqlite3.Connection]:
-    """Hold the write lock from another connection."""
-    with closing(sqlite3.connect(path, isolation_level=None)) as other:
-        other.execute("BEGIN IMMEDIATE")
-        yield other
-        other.execute("ROLLBACK")
+from tests.support.backends import COLOURS
+from tests.support.cluster import wait_until
+from tests.support.storage import held
+from tests.support.views import Address, open_address
 
 
 def check_told(path: Path, told: dict[str, Any]) -> None:

@@ -18,7 +18,7 @@ import pytest
 import rqfast
 from rqfast import Lease
 from tests.contract.at_line import run_at_each_line
-from tests.contract.views import QueueUnderTest, View
+from tests.support.views import QueueUnderTest, View
 
 SIGNALS = 100
 SIGNALS_SECONDS = 60.0

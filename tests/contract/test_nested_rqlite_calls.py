@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from rqfast.dispatch import blocking_loop
-from tests.contract.conftest import ENGINES
-from tests.contract.views import Queue, queue_name
+from tests.support.backends import ENGINES
+from tests.support.views import Queue, queue_name
 
 HUNG_SECONDS = 30.0
 MAX_LINES = 200

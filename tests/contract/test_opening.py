@@ -11,7 +11,7 @@ import pytest
 
 import rqfast
 from rqfast import Closed, ConfigError, Lease, LeaseLost, RqfastError, SchemaError, Unavailable
-from tests.contract.views import Address, Queue, View, open_address, run_async
+from tests.support.views import Address, Queue, View, open_address, run_async
 
 COLOURS = ["sync", "async"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.contract.operating import take
-from tests.contract.views import Clock, Queue, View
+from tests.support.views import Clock, Queue, View
 
 
 def bury(view: View, group: str = "g", count: int = 5) -> list[int]:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.views import Queue
+from tests.support.views import Queue
 
 Make = Callable[[Any], Any]
 NAMES: list[Any] = ["", "x" * 1025, "a\0b", "\ud800", 7, b"g"]
@@ -87,7 +87,7 @@ def test_a_closed_transport_refuses(q: Queue, call: str) -> None:
 
 @pytest.mark.parametrize("colour", ["sync", "async"])
 def test_a_queue_in_memory_has_them_too(colour: str) -> None:
-    from tests.contract.views import Address, open_address
+    from tests.support.views import Address, open_address
 
     with open_address(Address("sqlite://:memory:", {}, colour)) as view:
         for call in CALLS.values():

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.views import Queue, run_async
+from tests.support.views import Queue, run_async
 
 Script = Callable[[Any], Awaitable[None]]
 

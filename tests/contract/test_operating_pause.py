@@ -11,8 +11,8 @@ import pytest
 
 import rqfast
 from tests.contract.operating import take
-from tests.contract.processes import remotes
-from tests.contract.views import Clock, Lease, Queue, View
+from tests.support.processes import remotes
+from tests.support.views import Clock, Lease, Queue, View
 
 NEVER = 600.0
 WAIT = 30.0

@@ -12,7 +12,7 @@ import pytest
 import rqfast
 from rqfast import DeadLetter, GroupInfo, StoredMessage
 from tests.contract.operating import take
-from tests.contract.views import Clock, Queue, View
+from tests.support.views import Clock, Queue, View
 
 
 def fill(view: View, groups: int = 12) -> None:

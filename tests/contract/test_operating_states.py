@@ -6,7 +6,7 @@ import pytest
 
 from rqfast import Stats
 from tests.contract.operating import GROUP, STATES, State, settles, take
-from tests.contract.views import Clock, Queue
+from tests.support.views import Clock, Queue
 
 each_state = pytest.mark.parametrize("state", [pytest.param(state, id=name) for name, state in STATES.items()])
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.contract.views import Clock, Lease, Queue, View
+from tests.support.views import Clock, Lease, Queue, View
 
 
 def take(view: View, visibility: float = 30.0) -> Lease:

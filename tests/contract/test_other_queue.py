@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from rqfast import InvalidMessage, LeaseLost, Message, StatementError
-from tests.contract.test_batches import at_once
-from tests.contract.views import Clock, Lease, Queue, View, queue_name
+from tests.contract.together import at_once
+from tests.support.views import Clock, Lease, Queue, View, queue_name
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ from contextlib import closing
 import pytest
 
 import rqfast
-from tests.contract.conftest import EmbeddedDatabase
-from tests.contract.views import QueueUnderTest
+from tests.support.databases import EmbeddedDatabase
+from tests.support.views import QueueUnderTest
 
 Queue = QueueUnderTest
 

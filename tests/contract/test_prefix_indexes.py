@@ -6,7 +6,7 @@ import pytest
 
 import rqfast
 from rqfast import Message
-from tests.contract.views import Clock
+from tests.support.views import Clock
 
 
 def indexes(q):

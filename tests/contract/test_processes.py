@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.contract.processes import (
+from tests.support.processes import (
     CONTEXT,
     HAS_FORK,
     Log,
@@ -18,8 +18,8 @@ from tests.contract.processes import (
     use_after_fork,
     work,
 )
-from tests.contract.views import Lease, Queue, View
-from tests.selection import size
+from tests.support.selection import size
+from tests.support.views import Lease, Queue, View
 
 pytestmark = pytest.mark.slow
 

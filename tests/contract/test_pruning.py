@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from rqfast import Message
-from tests.cluster import wait_until
+from tests.support.cluster import wait_until
 
 HOUR, DAY = 3600, 86_400
 

@@ -9,7 +9,7 @@ import pytest
 
 import rqfast
 from rqfast import Message, PublishIncomplete
-from tests.contract.views import Queue, View, run_async
+from tests.support.views import Queue, View, run_async
 
 
 def count(q: Queue) -> int:

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.views import Queue, run_async
-from tests.script import run_python
+from tests.support.script import run_python
+from tests.support.views import Queue, run_async
 
 WAIT = 30.0
 

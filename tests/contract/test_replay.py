@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta, timezone
 import pytest
 
 from rqfast import ConfigError, InvalidMessage, Message, RqfastError
-from tests.contract.test_interrupted_calls import ALWAYS, ending_after
+from tests.contract.operating import ALWAYS, ending_after
 
 HOUR, DAY = 3600, 86_400
 

@@ -7,7 +7,7 @@ import pytest
 import rqfast
 from rqfast import LeaseLost, OutOfOrder
 from tests.contract.runs import PUT_BACK, SETTLE, events, fill, left, rows, take
-from tests.contract.views import Clock, Queue
+from tests.support.views import Clock, Queue
 
 # -- other settlements -------------------------------------------------------------------------------------
 

@@ -12,9 +12,9 @@ import pytest
 import rqfast
 from rqfast import LeaseLost, OutOfOrder
 from rqfast.call_future import wait_until_done
-from tests.contract.conftest import ENGINES
 from tests.contract.runs import events, fill, left, rows, take
-from tests.contract.views import Clock, Lease, Queue, queue_name, run_async
+from tests.support.backends import ENGINES
+from tests.support.views import Clock, Lease, Queue, queue_name, run_async
 
 # -- what a run is -----------------------------------------------------------------------------------------
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from rqfast import InvalidMessage
-from tests.contract.views import Clock, Queue, View
+from tests.support.views import Clock, Queue, View
 
 MINUTE = 60
 HOUR = 3600

@@ -1,20 +1,13 @@
 """Tables are created once, upgraded from the legacy client's, and refused if incomplete."""
 
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
 import pytest
 
 from rqfast import ConfigError, SchemaError
-from tests.contract.views import Clock, Queue, View, open_address
+from tests.support.legacy_tables import OLD_GROUP, OLD_PUBLISH, make_old, old_publish, order
+from tests.support.views import Clock, Queue, View, open_address
 
-# The legacy client's tables.
-OLD_TABLES = [
-    "CREATE TABLE IF NOT EXISTS messages (seq INTEGER PRIMARY KEY AUTOINCREMENT, group_id TEXT NOT NULL, "
-    "event TEXT NOT NULL, locked_by TEXT, lock_expiry REAL)",
-    'CREATE TABLE IF NOT EXISTS "groups" (group_id TEXT PRIMARY KEY, '
-    "last_claimed_at REAL NOT NULL DEFAULT 0.0, priority INT NOT NULL DEFAULT 0)",
-]
 # harel's tables since version 0.7.
 HAREL_TABLES = [
     "CREATE TABLE harel_transport_messages (seq INTEGER PRIMARY KEY AUTOINCREMENT, group_id TEXT NOT NULL, "
@@ -24,28 +17,6 @@ HAREL_TABLES = [
     "CREATE INDEX harel_transport_groups_by_last_claimed ON harel_transport_groups (last_claimed_at)",
     "CREATE INDEX harel_transport_messages_by_group ON harel_transport_messages (group_id, seq)",
 ]
-OLD_PUBLISH = "INSERT INTO messages(group_id,event) VALUES(?,?)"
-OLD_GROUP = 'INSERT OR IGNORE INTO "groups"(group_id,priority) VALUES(?,?)'
-
-
-def old_publish(q: Queue, group: str, event: str, priority: int = 0) -> None:
-    """Publish as the legacy client."""
-    q.execute(OLD_PUBLISH, group, event)
-    q.execute(OLD_GROUP, group, priority)
-
-
-def make_old(q: Queue) -> None:
-    for statement in OLD_TABLES:
-        q.execute(statement)
-
-
-def order(view: View) -> list[tuple[str, Any]]:
-    """Claim all messages. Return their groups and events in order."""
-    seen = []
-    while (lease := view.claim("w")) is not None:
-        seen.append((lease.group_id, lease.event))
-        view.ack(lease)
-    return seen
 
 
 def test_a_database_of_the_plain_transport_is_upgraded_in_place(default_q: Queue, clock: Clock) -> None:

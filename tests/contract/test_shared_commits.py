@@ -8,10 +8,11 @@ from typing import Any
 import pytest
 
 from rqfast import InvalidMessage, LeaseLost, Message, StatementError
-from tests.cluster import Cluster
-from tests.contract.conftest import COLOURS, ClusterDatabase
-from tests.contract.test_batches import Step, at_once
-from tests.contract.views import Queue, queue_name
+from tests.contract.together import Step, at_once
+from tests.support.backends import COLOURS
+from tests.support.cluster import Cluster
+from tests.support.databases import ClusterDatabase
+from tests.support.views import Queue, queue_name
 
 CALLS = 30
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.contract.views import Queue
+from tests.support.views import Queue
 
 
 @pytest.mark.parametrize("rows", [1, 3, 50])

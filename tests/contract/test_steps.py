@@ -16,8 +16,8 @@ import pytest
 
 import rqfast
 from rqfast import Lease, LeaseLost
-from tests.contract.conftest import ENGINES
-from tests.contract.views import Queue, queue_name
+from tests.support.backends import ENGINES
+from tests.support.views import Queue, queue_name
 
 MOST_STEPS = 400
 SECONDS = 30.0

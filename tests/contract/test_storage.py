@@ -19,10 +19,10 @@ from rqfast import OutcomeUnknown, PublishIncomplete, RqfastError, SchemaError, 
 from rqfast.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
-from tests.contract.conftest import COLOURS
-from tests.contract.processes import CONTEXT, join_all
-from tests.contract.storage import filled, give_up_rights, small_disk, without_sync
-from tests.contract.views import Address, Lease, View, open_address
+from tests.support.backends import COLOURS
+from tests.support.processes import CONTEXT, join_all
+from tests.support.storage import filled, give_up_rights, small_disk, without_sync
+from tests.support.views import Address, Lease, View, open_address
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="Windows has no POSIX file modes or size limits")
 

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.conftest import ENGINES, IN_PROCESS
-from tests.contract.views import Queue, queue_name, run_async
-from tests.selection import BACKENDS
+from tests.support.backends import ENGINES, IN_PROCESS
+from tests.support.selection import BACKENDS
+from tests.support.views import Queue, queue_name, run_async
 
 
 @pytest.fixture(

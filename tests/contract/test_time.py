@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from rqfast import RqfastError
-from tests.contract.processes import remotes
-from tests.contract.views import Clock, Lease, Queue, View
+from tests.support.processes import remotes
+from tests.support.views import Clock, Lease, Queue, View
 
 HOUR = 3600.0
 

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from tests.contract.views import Clock, Lease, Queue, View
+from tests.support.views import Clock, Lease, Queue, View
 
 
 def take(view: View, min_priority: int = 0) -> Lease:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.contract.views import Clock, Lease, Queue, View
+from tests.support.views import Clock, Lease, Queue, View
 
 RETURNS: dict[str, Callable[[View, Lease, bool], Any]] = {
     "nack": lambda view, lease, count: view.nack(lease, count=count),

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.script import run_python
+from tests.support.script import run_python
 
 PROGRAM = """
 import asyncio, faulthandler, sys, time

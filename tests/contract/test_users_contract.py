@@ -7,7 +7,7 @@ from collections import defaultdict
 import pytest
 
 from rqfast import LeaseLost
-from tests.contract.views import Clock, Lease, Queue, View
+from tests.support.views import Clock, Lease, Queue, View
 
 
 def take(view: View, visibility: float = 30.0, min_priority: int = 0) -> Lease:

@@ -13,9 +13,9 @@ from rqfast.sql.objects import LEGACY_TRIGGERS as TRIGGERS
 from rqfast.sql.objects import required
 from rqfast.verify.report import DISAGREE, OK, Report
 from rqfast.verify.run import verify
-from tests.contract.conftest import BOTH, queue_of
-from tests.contract.views import Clock, Queue, View, queue_name
 from tests.fault.load import Load
+from tests.support.backends import BOTH, queue_of
+from tests.support.views import Clock, Queue, View, queue_name
 
 TABLES, INDEXES, VIEWS = ([one.name for one in required() if one.kind == kind] for kind in ("table", "index", "view"))
 # Sync or async makes no difference here.

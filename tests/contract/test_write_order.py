@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cluster import wait_until
 from tests.contract.interrupted import HAS_TIMER
-from tests.contract.processes import CONTEXT, join_all, remotes
-from tests.contract.test_locked import held
-from tests.contract.views import Address
+from tests.support.cluster import wait_until
+from tests.support.processes import CONTEXT, join_all, remotes
+from tests.support.storage import held
+from tests.support.views import Address
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform == "win32", reason="Windows has no lock with a queue")]
 

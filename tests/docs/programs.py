@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.script import run_python
+from tests.support.script import run_python
 
 RUN = """
 import os, runpy, sys

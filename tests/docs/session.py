@@ -15,8 +15,8 @@ from pathlib import Path
 from threading import Timer
 from unittest import mock
 
-from tests.cli.command import call
 from tests.docs.pages import Block
+from tests.support.command import call
 
 SECONDS = 100.0
 # These are installed already, or the test replaces them.

@@ -19,9 +19,9 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 import rqfast
-from tests.cluster import Node, free_port, make_certificate, wait_until
 from tests.docs.pages import blocks, pages
 from tests.docs.session import Session
+from tests.support.cluster import Node, free_port, make_certificate, wait_until
 
 FILES = {block.title: block.text for block in blocks("docs/deploying.md") if block.title is not None}
 UNITS = {block.title: block.text for page in pages() for block in blocks(page, "ini") if block.title is not None}

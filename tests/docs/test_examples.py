@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cluster import Cluster
 from tests.docs.pages import ROOT, Block, blocks, pages
 from tests.docs.programs import run_programs
+from tests.support.cluster import Cluster
 
 # A block with a title is a file that a reader saves. test_sessions.py tests those.
 EXAMPLES = [block for page in pages() for block in blocks(page, "python") if block.title is None]

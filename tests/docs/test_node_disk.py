@@ -3,9 +3,9 @@
 import pytest
 
 import rqfast
-from tests.cli.command import call
-from tests.cluster import Cluster, wait_until
 from tests.docs.pages import blocks
+from tests.support.cluster import Cluster, wait_until
+from tests.support.command import call
 
 pytest.importorskip("typer")
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster import Cluster
-from tests.contract.conftest import ClusterDatabase
 from tests.docs.pages import Block, blocks
 from tests.docs.session import Session
-from tests.script import run_python
+from tests.support.cluster import Cluster
+from tests.support.databases import ClusterDatabase
+from tests.support.script import run_python
 
 pytestmark = [
     pytest.mark.slow,

@@ -20,9 +20,9 @@ from unittest import mock
 import pytest
 
 import rqfast
-from tests.cluster import Cluster, wait_until
 from tests.docs.pages import blocks
 from tests.docs.session import Session
+from tests.support.cluster import Cluster, wait_until
 
 SECONDS = 60
 CUSTOMERS = [f"customer-{number}/" for number in range(30)]

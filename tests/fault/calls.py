@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.cluster import wait_until
-from tests.contract.views import Lease, QueueUnderTest, View
+from tests.support.cluster import wait_until
+from tests.support.views import Lease, QueueUnderTest, View
 
 GROUP = "g"
 OWN = "own_fault"

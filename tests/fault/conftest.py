@@ -3,52 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from tests.cluster import Cluster
-from tests.contract.conftest import ClusterDatabase
-from tests.contract.views import QueueUnderTest, queue_name, stop_background_loop
-from tests.devserver import DevCluster, DevServer
+from tests.fault.queues import FaultyQueue, faulty_queue, repair
 from tests.fault.recorded import Crew
-from tests.proxy import ProxiedCluster, Proxy
-
-
-class FaultyQueue(QueueUnderTest):
-    """A queue with a proxy in front of every node."""
-
-    def __init__(self, engine: str, colour: str, cluster: Cluster | DevCluster, proxied: ProxiedCluster) -> None:
-        super().__init__(engine, colour, ClusterDatabase(cluster), queue_name())
-        self.cluster, self.proxied = cluster, proxied
-        self.url = proxied.url
-
-    @property
-    def proxy(self) -> Proxy:
-        """The proxy in front of the current leader."""
-        return self.proxied.leader_proxy()
-
-    def close(self) -> None:
-        self.proxied.clear()
-        self.proxied.up()
-        super().close()
-
-
-@contextmanager
-def faulty_queue(engine: str, colour: str, cluster: Cluster | DevCluster) -> Iterator[FaultyQueue]:
-    with ProxiedCluster(cluster) as proxied:
-        q = FaultyQueue(engine, colour, cluster, proxied)
-        try:
-            yield q
-        finally:
-            q.close()
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _background_loop() -> Iterator[None]:
-    yield
-    stop_background_loop()
+from tests.support.cluster import Cluster
+from tests.support.devserver import DevCluster, DevServer
 
 
 @pytest.fixture(
@@ -94,19 +56,6 @@ def mortal_node() -> Iterator[Cluster]:
     """One such node."""
     with Cluster(1) as cluster:
         yield cluster
-
-
-def repair(cluster: Cluster) -> None:
-    """Restore every node."""
-    for node in cluster.nodes:
-        if node.paused:
-            node.resume()
-        elif not node.running:
-            node.restart(wait=False)
-    for node in cluster.nodes:
-        node.wait_ready()
-    cluster.wait_leader()
-    cluster.wait_applied()
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from tests.cluster import wait_until
-from tests.contract.views import View
+from tests.support.cluster import wait_until
+from tests.support.views import View
 
 GROUPS = 6
 Event = tuple[int, int]  # publisher, its count

@@ -26,9 +26,9 @@ from rqfast.soak.journal import (
 from rqfast.soak.plan import Plan
 from rqfast.soak.recorder import Recorder
 from rqfast.soak.timelines import QueueHistory
-from tests.cluster import wait_until
-from tests.contract.processes import CONTEXT, Skew
-from tests.contract.views import Address, View, open_address
+from tests.support.cluster import wait_until
+from tests.support.processes import CONTEXT, Skew
+from tests.support.views import Address, View, open_address
 
 BACKLOG = 300
 LONGEST_TIMEOUT = 30 * SECOND

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster import free_port, wait_until
-from tests.proxy import Exchange, Proxy, _read_body, _read_head, _Upstream
+from tests.support.cluster import free_port, wait_until
+from tests.support.proxy import Exchange, Proxy, _read_body, _read_head, _Upstream
 
 # It runs as one process, and writes only to its own folder. So it needs no root, and leaves no worker behind.
 NGINX = """

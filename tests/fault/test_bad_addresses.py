@@ -11,12 +11,12 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.cluster import free_port, wait_until
-from tests.contract.views import View
 from tests.fault.calls import GROUP, rows, take
-from tests.fault.conftest import FaultyQueue
-from tests.proxy import Proxy
+from tests.fault.queues import FaultyQueue
 from tests.security.strangers import Answer, Stranger, refuses
+from tests.support.cluster import free_port, wait_until
+from tests.support.proxy import Proxy
+from tests.support.views import View
 
 
 @contextmanager

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.views import Lease, run_async
 from tests.fault.calls import GROUP, rows
-from tests.fault.conftest import FaultyQueue
-from tests.proxy import Exchange, contains, is_write
+from tests.fault.queues import FaultyQueue
+from tests.support.proxy import Exchange, contains, is_write
+from tests.support.views import Lease, run_async
 
 pytestmark = pytest.mark.cluster
 

@@ -15,12 +15,12 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.cluster import Cluster, wait_until
-from tests.contract.views import View, run_async
 from tests.fault.calls import GROUP, rows, take
-from tests.fault.conftest import FaultyQueue, faulty_queue
-from tests.proxy import Exchange, contains
-from tests.time_limit import within
+from tests.fault.queues import FaultyQueue, faulty_queue
+from tests.support.cluster import Cluster, wait_until
+from tests.support.proxy import Exchange, contains
+from tests.support.time_limit import within
+from tests.support.views import View, run_async
 
 pytestmark = pytest.mark.cluster
 

@@ -15,12 +15,12 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.cluster import wait_until
-from tests.contract.views import QueueUnderTest, View, queue_name
 from tests.fault.calls import CALLS, GROUP, Call, empty, rows, take
-from tests.fault.conftest import FaultyQueue
+from tests.fault.queues import FaultyQueue
 from tests.fault.recorded import Crew
-from tests.proxy import Fault, Match, Proxy, Rule, contains, is_write
+from tests.support.cluster import wait_until
+from tests.support.proxy import Fault, Match, Proxy, Rule, contains, is_write
+from tests.support.views import QueueUnderTest, View, queue_name
 
 PATIENCE = 30.0  # timeout for calls on a busy machine
 NOWHERE = [("Location", "http://127.0.0.1:9/db/execute?transaction")]

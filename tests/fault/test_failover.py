@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import random
-import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, wait
 from functools import partial
-from typing import Any
 
 import pytest
 
 import rqfast
-from tests.cluster import Cluster, Node
 from tests.fault.calls import EACH, GROUP, Call, publish_again, rows, take
-from tests.fault.conftest import FaultyQueue, faulty_queue, repair
 from tests.fault.load import Load
-from tests.proxy import Exchange, Fault
-from tests.time_limit import within
+from tests.fault.queues import FaultyQueue, faulty_queue, repair
+from tests.fault.threads import in_thread, joined
+from tests.support.cluster import Cluster, Node
+from tests.support.proxy import Exchange, Fault
+from tests.support.time_limit import within
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
@@ -30,27 +28,6 @@ def q(request: pytest.FixtureRequest, mortal_nodes: Cluster) -> Iterator[FaultyQ
     with faulty_queue("three nodes", request.param, mortal_nodes) as q:
         yield q
         repair(mortal_nodes)
-
-
-def in_thread(step: Callable[[], Any]) -> Future[Any]:
-    """Start `step` in a daemon thread."""
-    future: Future[Any] = Future()
-
-    def run() -> None:
-        try:
-            future.set_result(step())
-        except BaseException as error:
-            future.set_exception(error)
-
-    threading.Thread(target=run, daemon=True).start()
-    return future
-
-
-def joined(call: Future[Any], what: str, timeout: float = 30) -> Any:
-    """Return the result or raise the error."""
-    wait([call], timeout)
-    assert call.done(), f"waited {timeout:g} s for {what}"
-    return call.result()
 
 
 # -- the reply is lost with the leader ---------------------------------------------------------------------

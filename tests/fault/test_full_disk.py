@@ -13,8 +13,8 @@ from rqfast import LeaseLost, OutcomeUnknown, RqfastError, Unavailable
 from rqfast.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
-from tests.cluster import Node, wait_until
-from tests.contract.storage import filled, small_disk
+from tests.support.cluster import Node, wait_until
+from tests.support.storage import filled, small_disk
 
 pytestmark = pytest.mark.cluster("one node")
 

@@ -16,11 +16,11 @@ import pytest
 
 import rqfast
 from rqfast.backends.hub.client import read_status
-from tests.cluster import Cluster
-from tests.contract.views import queue_name
-from tests.hub import HubInThread, HubProcess
-from tests.loops import LOOPS
-from tests.selection import size
+from tests.support.cluster import Cluster
+from tests.support.hub import HubInThread, HubProcess
+from tests.support.loops import LOOPS
+from tests.support.selection import size
+from tests.support.views import queue_name
 
 if sys.platform == "win32":
     pytest.skip("this system has no Unix sockets", allow_module_level=True)

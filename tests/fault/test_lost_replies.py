@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.views import View
 from tests.fault.calls import EACH, GROUP, Call, check_once, empty, own_rows, publish_again, rows, take
-from tests.fault.conftest import FaultyQueue
-from tests.proxy import Exchange, Proxy, Rule, contains, is_write
-from tests.time_limit import within
+from tests.fault.queues import FaultyQueue
+from tests.support.proxy import Exchange, Proxy, Rule, contains, is_write
+from tests.support.time_limit import within
+from tests.support.views import View
 
 pytestmark = pytest.mark.cluster
 

@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.cluster import Cluster
-from tests.contract.views import queue_name
-from tests.proxy import Proxy
+from tests.support.cluster import Cluster
+from tests.support.proxy import Proxy
+from tests.support.views import queue_name
 
 pytestmark = pytest.mark.cluster
 

@@ -12,13 +12,13 @@ import pytest
 
 import rqfast
 from rqfast.soak.journal import SECOND
-from tests.cluster import Cluster, Node, free_port, wait_until
-from tests.contract.conftest import ClusterDatabase
-from tests.contract.views import QueueUnderTest, open_address, queue_name
 from tests.fault.calls import GROUP, rows
-from tests.fault.conftest import FaultyQueue, repair
+from tests.fault.queues import FaultyQueue, repair
 from tests.fault.recorded import Crew
-from tests.time_limit import within
+from tests.support.cluster import Cluster, Node, free_port, wait_until
+from tests.support.databases import ClusterDatabase
+from tests.support.time_limit import within
+from tests.support.views import QueueUnderTest, open_address, queue_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.cluster import Cluster
-from tests.contract.views import View, open_address
 from tests.fault.calls import GROUP, rows, take
-from tests.fault.conftest import FaultyQueue, faulty_queue
-from tests.time_limit import within
+from tests.fault.queues import FaultyQueue, faulty_queue
+from tests.support.cluster import Cluster
+from tests.support.time_limit import within
+from tests.support.views import View, open_address
 
 pytestmark = pytest.mark.cluster
 

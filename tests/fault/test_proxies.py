@@ -16,13 +16,13 @@ from typing import Any
 import pytest
 
 import rqfast
-from bench.harness.link import Delays, Links
 from rqfast.sql import Statements
-from tests.cluster import Cluster, wait_until
-from tests.contract.conftest import ClusterDatabase
-from tests.contract.views import queue_name
 from tests.fault.reverse_proxies import OnPipelined, PipelineProxy, haproxy, nginx
 from tests.security.certificates import Authority
+from tests.support.cluster import Cluster, wait_until
+from tests.support.databases import ClusterDatabase
+from tests.support.link import Delays, Links
+from tests.support.views import queue_name
 
 pytestmark = pytest.mark.cluster
 

@@ -9,8 +9,8 @@ import pytest
 
 import rqfast
 from tests.fault.calls import GROUP, own_rows, rows
-from tests.fault.conftest import FaultyQueue
-from tests.proxy import Exchange
+from tests.fault.queues import FaultyQueue
+from tests.support.proxy import Exchange
 
 pytestmark = pytest.mark.cluster
 

@@ -18,10 +18,10 @@ import pytest
 from rqfast.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
-from tests.cluster import Cluster, Node, find_rqlited
-from tests.contract.conftest import ClusterDatabase
-from tests.contract.views import QueueUnderTest, queue_name
 from tests.fault.recorded import Crew
+from tests.support.cluster import Cluster, Node, find_rqlited
+from tests.support.databases import ClusterDatabase
+from tests.support.views import QueueUnderTest, queue_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 NEXT = shutil.which(os.environ.get("RQFAST_RQLITED_NEXT") or "rqlited-next")

@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 from tests.fault.calls import GROUP, rows
-from tests.fault.conftest import FaultyQueue
-from tests.proxy import Proxy
+from tests.fault.queues import FaultyQueue
+from tests.support.proxy import Proxy
 
 pytestmark = pytest.mark.cluster
 

@@ -11,12 +11,12 @@ import pytest
 from rqfast._core import for_prefix
 from rqfast.backends.rqlite.replies import RETURNING
 from rqfast.sql import Statements
-from tests.contract.conftest import ClusterDatabase
-from tests.contract.views import QueueUnderTest, View, queue_name
-from tests.devserver import DevDatabase, DevServer
 from tests.fault.calls import EACH, GROUP, Call, empty
-from tests.fault.conftest import FaultyQueue
-from tests.proxy import Change, Exchange, Proxy, is_write
+from tests.fault.queues import FaultyQueue
+from tests.support.databases import ClusterDatabase
+from tests.support.devserver import DevDatabase, DevServer
+from tests.support.proxy import Change, Exchange, Proxy, is_write
+from tests.support.views import QueueUnderTest, View, queue_name
 
 on_nodes = pytest.mark.cluster
 REFUSED_WHOLE = ("ack out of order with statements", "publish with statements again")

@@ -16,13 +16,13 @@ from typing import Any, Self
 
 import pytest
 
-from tests.cluster import wait_until
-from tests.contract.conftest import ClusterDatabase
-from tests.contract.views import QueueUnderTest, View, queue_name
-from tests.devserver import DevDatabase, DevServer
-from tests.fault.conftest import FaultyQueue
+from tests.fault.queues import FaultyQueue
 from tests.fault.recorded import HOUR, Crew
-from tests.proxy import Change, Exchange, contains
+from tests.support.cluster import wait_until
+from tests.support.databases import ClusterDatabase
+from tests.support.devserver import DevDatabase, DevServer
+from tests.support.proxy import Change, Exchange, contains
+from tests.support.views import QueueUnderTest, View, queue_name
 
 MINUTE = 61.0  # the time may jump by up to 60 s, see `rqfast.backends.clock.JUMP_THRESHOLD`
 SHORT = 1.5

@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.proxy import contains
+from tests.support.proxy import contains
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -13,10 +13,10 @@ import rqfast
 from rqfast.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
-from tests.cluster import Cluster, Node
-from tests.contract.views import queue_name
-from tests.fault.conftest import repair
-from tests.proxy import Proxy, contains
+from tests.fault.queues import repair
+from tests.support.cluster import Cluster, Node
+from tests.support.proxy import Proxy, contains
+from tests.support.views import queue_name
 
 pytestmark = pytest.mark.cluster
 

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cluster import Cluster, Node
-from tests.contract.views import queue_name
-from tests.proxy import Proxy
+from tests.support.cluster import Cluster, Node
+from tests.support.proxy import Proxy
+from tests.support.views import queue_name
 
 pytestmark = pytest.mark.cluster
 

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster import Cluster, Node, wait_until
-from tests.contract.views import View
-from tests.fault.conftest import FaultyQueue, faulty_queue
+from tests.fault.queues import FaultyQueue, faulty_queue
 from tests.fault.recorded import Crew
-from tests.fault.test_failover import in_thread, joined
+from tests.fault.threads import in_thread, joined
+from tests.support.cluster import Cluster, Node, wait_until
+from tests.support.views import View
 
 LONG = 3.0  # seconds
 

@@ -15,8 +15,8 @@ from rqfast.database_url import parse_database_url
 from rqfast.sql.objects import required
 from rqfast.verify.report import DISAGREE, OK, UNKNOWN, Report
 from rqfast.verify.run import verify
-from tests.cluster import Cluster, Node, wait_until
 from tests.moving.stored.write import fill
+from tests.support.cluster import Cluster, Node, wait_until
 
 pytestmark = pytest.mark.cluster
 

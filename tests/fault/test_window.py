@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 import rqfast
-from tests.contract.views import run_async
 from tests.fault.calls import rows
-from tests.proxy import contains
+from tests.support.proxy import contains
+from tests.support.views import run_async
 
 
 def events(q):

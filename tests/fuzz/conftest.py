@@ -6,15 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.contract.views import stop_background_loop
-from tests.devserver import DevServer
-from tests.proxy import Proxy
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _background_loop() -> Iterator[None]:
-    yield
-    stop_background_loop()
+from tests.support.devserver import DevServer
+from tests.support.proxy import Proxy
 
 
 @pytest.fixture(scope="module")

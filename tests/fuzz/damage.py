@@ -8,7 +8,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from tests.proxy import Change
+from tests.support.proxy import Change
 
 # None of these is valid where a server sends a number or a text.
 WRONG: list[Any] = [True, {}, [[]], {"a": [1]}, [[[[[[[[0]]]]]]]], 10**400, -(10**40), "no"]

@@ -16,9 +16,9 @@ from hypothesis import strategies as st
 
 import rqfast
 from rqfast import ConfigError, InvalidMessage, RqfastError
-from tests.cli import command
-from tests.fuzz.test_replies import FUZZ
-from tests.selection import size
+from tests.fuzz.settings import FUZZ
+from tests.support import command
+from tests.support.selection import size
 
 pytestmark = pytest.mark.slow
 

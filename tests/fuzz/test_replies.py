@@ -12,25 +12,20 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import rqfast
 from rqfast import OutcomeUnknown, RqfastError, Unavailable
-from tests.cluster import wait_until
 from tests.fuzz.damage import _spoilt, damages
-from tests.proxy import Change, Exchange, Proxy, is_write
-from tests.selection import size
-from tests.time_limit import within
+from tests.fuzz.settings import FUZZ
+from tests.support.cluster import wait_until
+from tests.support.proxy import Change, Exchange, Proxy, is_write
+from tests.support.selection import size
+from tests.support.time_limit import within
 
 pytestmark = pytest.mark.slow
 
-FUZZ = settings(
-    deadline=None,
-    derandomize=True,
-    database=None,
-    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
-)
 GROUP = "g"
 # The timeout of a call in seconds, and the time after which a test counts as hanging.
 SHORT = 0.3

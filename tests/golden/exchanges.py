@@ -8,7 +8,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.devserver import Reply
+from tests.support.devserver import Reply
 
 FILES = {"8": "rqlite-v8.43.4.jsonl", "10": "rqlite-v10.2.7.jsonl"}
 IMITATED = "10"

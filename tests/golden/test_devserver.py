@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.devserver import DevServer, Reply, ask
 from tests.golden.exchanges import IMITATED, UNSUPPORTED, exchanges, fields, replay
+from tests.support.devserver import DevServer, Reply, ask
 
 
 @pytest.fixture(scope="module")

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster import Cluster
-from tests.devserver import Reply, ask
 from tests.golden.exchanges import FILES, exchanges, fields, replay
+from tests.support.cluster import Cluster
+from tests.support.devserver import Reply, ask
 
 pytestmark = pytest.mark.cluster("recorded exchanges")
 

@@ -260,3 +260,10 @@ def _take(habits: Habits) -> Take:
         return take
     limit, runs, depth = habits.run_dice.choice(SHARES)
     return replace(take, limit=limit, runs=runs, depth=depth)
+
+
+MIXED = {
+    "stored": 0.8, "calls": (1, 1, 1, 1, 3), "plain": 0.15, "runs": 0.1, "dedup": 0.05, "min_priorities": (0,),
+    "extras": EXTRAS[:1] * 20 + EXTRAS, "settlements": SETTLEMENTS[:1] * 20 + SETTLEMENTS, "ties": 0.5, "some": 0.4,
+    "fates": FATES, "pauses": (0.0, 0.0, 0.0, 0.25, 3.0),
+}  # fmt: skip

@@ -23,8 +23,8 @@ import aiohttp
 
 import rqfast
 from rqfast.dispatch.producers.outgoing import Wait
-from tests.model.network import EPOCH, FAULTS, HOSTS, PROXIES, Loop, Network
 from tests.model.producers import LOGS, Producers, check
+from tests.support.network import EPOCH, FAULTS, HOSTS, PROXIES, Loop, Network
 
 PROGRAMS = ("publish", "soon", "many", "import")
 # Programs that have not ended after this many virtual seconds hang.

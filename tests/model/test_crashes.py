@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.processes import HAS_FORK
+from tests.support.processes import HAS_FORK
 
 from . import dying
 

@@ -18,8 +18,8 @@ from rqfast.hub import merger
 from rqfast.hub.connection import ClientConnection
 from rqfast.sql import Statements
 
+from .edits import Edit
 from .hub import OWN_STATEMENTS, simulate
-from .test_mutants import Edit
 
 pytestmark = pytest.mark.slow
 

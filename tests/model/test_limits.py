@@ -14,8 +14,8 @@ import rqfast
 from rqfast import Lease, LeaseLost
 from rqfast._core import Batcher, Claim, ResultSlot
 from rqfast.sql.loader import FILES
-from tests.contract.views import Clock
-from tests.selection import RUN_ALL
+from tests.support.selection import RUN_ALL
+from tests.support.views import Clock
 
 GROUPS = ("a/b/1", "a/b/2", "a/1", "a/2", "a/3", "b/1", "b/2", "c")
 PREFIXES = ("", "a/", "a/b/", "b/", "c")

@@ -11,8 +11,8 @@ import pytest
 
 import rqfast
 from rqfast.sql.loader import FILES
-from tests.contract.views import Clock
-from tests.selection import RUN_ALL
+from tests.support.selection import RUN_ALL
+from tests.support.views import Clock
 
 pytestmark = pytest.mark.slow
 

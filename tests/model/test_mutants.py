@@ -13,7 +13,6 @@ from __future__ import annotations
 import re
 import sqlite3
 from contextlib import closing
-from dataclasses import dataclass
 
 import orjson
 import pytest
@@ -23,6 +22,7 @@ from rqfast._core import EXTEND
 from rqfast.sql import Statements
 
 from .driver import drive
+from .edits import Edit
 from .machine import QueueMachine
 from .plans import ANSWERED, EXTRAS, GROUPS, OPERATIONS, REPLY_LOST, SETTLEMENTS, Op, Pub, Take
 from .shrinking import run_machine
@@ -162,25 +162,6 @@ NOBODY = (
     'WHERE NOT EXISTS(SELECT 1 FROM "messages" l WHERE l.group_id="groups".group_id '
     f"AND l.locked_by IS NOT NULL AND l.lock_expiry>={T}) AND"
 )
-
-
-@dataclass(frozen=True)
-class Edit:
-    """Replaces text, or the matches of a pattern, in one statement."""
-
-    statement: str
-    old: str | re.Pattern[str]
-    new: str
-
-    def apply(self, statements: Statements) -> None:
-        """Apply the mistake."""
-        places = (statements.queue, statements.operate, statements.schema, statements.compat)
-        where = next(place for place in places if self.statement in place)
-        before = where[self.statement]
-        pattern = re.compile(re.escape(self.old)) if isinstance(self.old, str) else self.old
-        after = pattern.sub(lambda _: self.new, before)
-        assert after != before, f"{self.statement} has changed: this mutant is none"
-        where[self.statement] = after
 
 
 # Mistakes of the first prototype.

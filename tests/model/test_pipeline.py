@@ -10,9 +10,9 @@ from functools import partial
 import pytest
 
 from tests.model import pipeline
-from tests.model.network import FAULTS, PROXIES, SNAPSHOT
 from tests.model.pipeline import PROGRAMS, Scenario, random_scenario
-from tests.selection import RUN_ALL
+from tests.support.network import FAULTS, PROXIES, SNAPSHOT
+from tests.support.selection import RUN_ALL
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

@@ -15,16 +15,10 @@ from rqfast._core import ACK, Batcher, Claim, ResultSlot, Settlement, StatementT
 from rqfast.sql import Statements
 from rqfast.sql.objects import required
 from rqfast.testing import Clock
-from tests.selection import size
+from tests.support.selection import size
 
-from .driver import drive
-from .plans import EXTRAS, FATES, SETTLEMENTS
+from .driver import MIXED, drive
 
-MIXED = {
-    "stored": 0.8, "calls": (1, 1, 1, 1, 3), "plain": 0.15, "runs": 0.1, "dedup": 0.05, "min_priorities": (0,),
-    "extras": EXTRAS[:1] * 20 + EXTRAS, "settlements": SETTLEMENTS[:1] * 20 + SETTLEMENTS, "ties": 0.5, "some": 0.4,
-    "fates": FATES, "pauses": (0.0, 0.0, 0.0, 0.25, 3.0),
-}  # fmt: skip
 STATEMENTS = Statements(None)
 GROUPS = ("a/1", "a/2", "a/3", "a/4", "b/1", "b/2", "7", '"\\ü😀')
 FILTERS = (None, None, ("list", '["a/1","7"]'), ("prefix", '["a/","a0"]'), ("indexed", '["b/","b0"]'))

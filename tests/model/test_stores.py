@@ -10,15 +10,14 @@ from pathlib import Path
 import pytest
 
 from rqfast.sql import Statements
-from tests.cluster import Cluster
-from tests.contract.conftest import ClusterDatabase
-from tests.devserver import DevDatabase, DevServer
-from tests.selection import size
+from tests.support.cluster import Cluster
+from tests.support.databases import ClusterDatabase
+from tests.support.devserver import DevDatabase, DevServer
+from tests.support.selection import size
 
-from .driver import drive_on
+from .driver import MIXED, drive_on
 from .plans import EXTRAS, FATES, GROUPS, OPERATIONS, SETTLEMENTS, VISIBILITIES
 from .stores import FileStore, ServerStore
-from .test_stored import MIXED
 
 pytestmark = pytest.mark.slow
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import threading
 
-from tests.contract.views import Address, open_address
+from tests.support.views import Address, open_address
 
 
 def open_and_hang(address: Address) -> None:

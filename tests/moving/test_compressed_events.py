@@ -10,8 +10,9 @@ import sys
 import pytest
 
 import rqfast
-from tests.large_events import ZSTD, order
-from tests.moving.test_released_workers import SECONDS, source_of
+from tests.support.large_events import ZSTD, order
+from tests.support.older import source_of
+from tests.support.script import SECONDS
 
 pytest.importorskip(ZSTD)
 

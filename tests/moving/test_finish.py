@@ -11,10 +11,9 @@ from bench.reference import Event
 from rqfast.database_url import parse_database_url
 from rqfast.sql.migrations import SCHEMA_VERSION
 from rqfast.verify.run import verify
-from tests.cli.command import call
-from tests.contract.test_schema import make_old
-from tests.moving.conftest import MixedQueue
-from tests.moving.test_upgrade import triggers
+from tests.moving.mixed import MixedQueue, triggers
+from tests.support.command import call
+from tests.support.legacy_tables import make_old
 
 
 def schema(url: str, command: str, *arguments: str) -> str:

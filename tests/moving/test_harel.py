@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.views import queue_name, run_async
-from tests.moving.conftest import MixedQueue
-from tests.plain import first_node
+from tests.moving.mixed import MixedQueue
+from tests.support.plain import first_node
+from tests.support.views import queue_name, run_async
 
 pytest.importorskip("harel", reason="harel is not installed: pip install '.[harel]'")
 

@@ -14,11 +14,11 @@ import pytest
 import rqfast
 from rqfast import SchemaError
 from rqfast.sql import migrations
-from tests.cli.command import call
-from tests.cluster import Cluster
-from tests.contract.processes import CONTEXT, join_all, open_and_use
-from tests.contract.views import Address
 from tests.moving.children import open_and_hang
+from tests.support.cluster import Cluster
+from tests.support.command import call
+from tests.support.processes import CONTEXT, join_all, open_and_use
+from tests.support.views import Address
 
 # A file with the queues "" and "orders", made by the last rqfast whose tables had version 1. Each has groups in every
 # state, a dead letter and a dedup id.

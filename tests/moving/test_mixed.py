@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from bench.reference import Event
-from tests.contract.views import Clock
-from tests.moving.conftest import MixedQueue
-from tests.selection import size
+from tests.moving.mixed import MixedQueue
+from tests.support.selection import size
+from tests.support.views import Clock
 
 pytestmark = pytest.mark.slow
 

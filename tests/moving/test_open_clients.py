@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import rqfast
-from tests.cli.command import call
+from tests.support.command import call
 
 HERE = Path(__file__).parent
 STATEMENTS = dict(re.findall(r"-- name: (\w+)\n(.+)", (HERE / "version-1.sql").read_text(encoding="utf-8")))

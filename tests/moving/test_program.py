@@ -12,11 +12,11 @@ import pytest
 
 import rqfast
 from bench.reference import Event
-from tests.cluster import wait_until
-from tests.moving.conftest import MixedQueue
-from tests.plain import first_node
-from tests.script import WARNINGS_ARE_ERRORS
-from tests.selection import size
+from tests.moving.mixed import MixedQueue
+from tests.support.cluster import wait_until
+from tests.support.plain import first_node
+from tests.support.script import WARNINGS_ARE_ERRORS
+from tests.support.selection import size
 
 pytestmark = pytest.mark.slow
 

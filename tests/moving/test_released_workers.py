@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import random
-import shutil
 import signal
 import subprocess
 import sys
@@ -18,30 +17,20 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.contract.conftest import ENGINES
-from tests.contract.processes import HAS_SIGKILL
-from tests.hub import HubProcess
 from tests.moving import released_worker
 from tests.moving.released_worker import RATE, RUNNING, clock_of
-from tests.subscriptions.place import Place
+from tests.support.backends import ENGINES
+from tests.support.hub import HubProcess
+from tests.support.older import source_of
+from tests.support.place import Place
+from tests.support.processes import HAS_SIGKILL
 
 # The version of the tables that each release creates.
 RELEASES = {"60f7fc7": (4, 1), "c8c9c74": (4, 5)}
-ROOT = Path(__file__).parents[2]
 SECONDS = 40.0
 
 # The first test compiles the release.
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not HAS_SIGKILL, reason="no SIGKILL here"), pytest.mark.timeout(600)]
-
-
-def source_of(release):
-    """Build a release, and return the folder with its package."""
-    find = ["git", "cat-file", "-e", f"{release}^{{commit}}"]
-    if not shutil.which("git") or subprocess.run(find, cwd=ROOT, capture_output=True).returncode:
-        pytest.skip(f"git does not have the commit {release}")
-    from bench.harness.older import build
-
-    return build(release, optimized=False).source
 
 
 @pytest.fixture(scope="module", params=RELEASES)

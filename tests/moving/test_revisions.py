@@ -19,11 +19,11 @@ import pytest
 import rqfast
 from rqfast.sql import Statements, migrations
 from rqfast.sql.objects import CURRENT, Version
-from tests.cli.command import call
-from tests.cluster import Cluster, wait_until
 from tests.moving.stored import unpack
+from tests.moving.stored.read import open_and_drain, sql
 from tests.moving.stored.write import WRITTEN_AT
-from tests.moving.test_stored import open_and_drain, sql
+from tests.support.cluster import Cluster, wait_until
+from tests.support.command import call
 
 NEXT = Version(CURRENT.number, CURRENT.revision + 1)
 SCHEMA = f"""

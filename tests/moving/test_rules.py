@@ -9,9 +9,9 @@ import pytest
 from bench.reference import Event
 from bench.reference import Lease as PlainLease
 from rqfast import LeaseLost, Message
-from tests.contract.views import Clock, Lease, View
-from tests.moving.conftest import MixedQueue
-from tests.plain import Plain
+from tests.moving.mixed import MixedQueue
+from tests.support.plain import Plain
+from tests.support.views import Clock, Lease, View
 
 HELD = 30
 

@@ -13,14 +13,15 @@ from urllib.parse import urlsplit
 import pytest
 
 from bench.reference import Event
-from tests.cluster import Cluster
-from tests.contract.conftest import COLOURS, EmbeddedDatabase
-from tests.contract.processes import CONTEXT, join_all, open_and_use
-from tests.contract.test_schema import OLD_TABLES, make_old, old_publish, order
-from tests.contract.views import Address, Row, View
 from tests.moving.children import open_and_hang, open_until_killed
-from tests.moving.conftest import MixedQueue
-from tests.proxy import Proxy, contains
+from tests.moving.mixed import MixedQueue, triggers
+from tests.support.backends import COLOURS
+from tests.support.cluster import Cluster
+from tests.support.databases import EmbeddedDatabase
+from tests.support.legacy_tables import OLD_TABLES, make_old, old_publish, order
+from tests.support.processes import CONTEXT, join_all, open_and_use
+from tests.support.proxy import Proxy, contains
+from tests.support.views import Address, Row, View
 
 PROCESSES = 10
 SECONDS = 100.0
@@ -36,14 +37,6 @@ def registry(q: MixedQueue) -> list[Row]:
     """The registered queues."""
     there = q.sql("SELECT count(*) FROM sqlite_master WHERE name='rqfast_schema'")
     return q.sql("SELECT queue FROM rqfast_schema") if there != [(0,)] else []
-
-
-def triggers(q: MixedQueue) -> int:
-    query = (
-        "SELECT count(*) FROM sqlite_master WHERE type='trigger' AND sql NOT LIKE '%INSTEAD OF%' "
-        "AND name NOT LIKE '%tracebacks_drop' AND name NOT LIKE '%followers_lease' AND name NOT LIKE '%limit_ends'"
-    )
-    return int(q.sql(query)[0][0])
 
 
 @pytest.mark.slow

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.contract.conftest import ENGINES
-from tests.subscriptions.place import Place
+from tests.support.backends import ENGINES
+from tests.support.place import Place
 
 
 @pytest.fixture(

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from rqfast.extras import how_to_install
-from tests.script import run_python
+from tests.support.script import run_python
 
 SCRIPT = """
 import sys

@@ -13,7 +13,7 @@ import pytest
 import rqfast
 from rqfast import Ack, Context, Dead, Event, Hooks, LeaseLost, Outcome, Retry, Sending
 from rqfast.observe import handling
-from tests.subscriptions.place import SECONDS, Place, run, serving, until
+from tests.support.place import SECONDS, Place, run, serving, until
 
 current: ContextVar[str] = ContextVar("current", default="nothing")
 

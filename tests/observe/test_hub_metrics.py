@@ -6,8 +6,8 @@ from urllib.request import urlopen
 import pytest
 
 import rqfast
-from tests.cluster import free_port
-from tests.hub import HubProcess
+from tests.support.cluster import free_port
+from tests.support.hub import HubProcess
 
 parser = pytest.importorskip("prometheus_client.parser")
 

@@ -11,7 +11,7 @@ import rqfast
 from rqfast import Ack, Context, Message, Outcome
 from rqfast.observe import handling
 from rqfast.testing import TestWorker
-from tests.subscriptions.place import Place, run, serving, until
+from tests.support.place import Place, run, serving, until
 
 pytest.importorskip("opentelemetry.sdk", reason="opentelemetry-sdk is not installed: pip install opentelemetry-sdk")
 from opentelemetry.sdk.metrics import Meter, MeterProvider

@@ -19,7 +19,7 @@ import rqfast
 from rqfast import Ack, ConfigError, Context, Dead, Drop, Outcome, Retry, RetryAfter
 from rqfast.observe import handling
 from rqfast.testing import TestWorker
-from tests.subscriptions.place import SECONDS, Place, run, serving, until
+from tests.support.place import SECONDS, Place, run, serving, until
 
 client = pytest.importorskip(
     "prometheus_client", reason="prometheus-client is not installed: pip install '.[prometheus]'"

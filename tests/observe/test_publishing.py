@@ -29,7 +29,7 @@ from rqfast import (
     Transport,
     Worker,
 )
-from tests.subscriptions.place import Place, run, serving, until
+from tests.support.place import Place, run, serving, until
 
 STAMP = {"stamp": "x"}
 

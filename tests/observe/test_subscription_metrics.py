@@ -4,7 +4,7 @@ import pytest
 
 import rqfast
 from rqfast.testing import Clock
-from tests.reports import report, reporting
+from tests.support.reports import report, reporting
 
 prometheus = pytest.importorskip("rqfast.observe.prometheus", exc_type=ImportError)
 

@@ -3,10 +3,10 @@ import contextlib
 import pytest
 
 import rqfast
-from tests.contract.conftest import ENGINES, IN_PROCESS
-from tests.contract.views import queue_name, run_async, stop_background_loop
 from tests.producers.site import Site, TaskCaller, ThreadCaller
-from tests.selection import BACKENDS
+from tests.support.backends import ENGINES, IN_PROCESS
+from tests.support.selection import BACKENDS
+from tests.support.views import queue_name, run_async
 
 
 def backends(*names):
@@ -15,12 +15,6 @@ def backends(*names):
         for name in names
         if name in BACKENDS
     ]
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _background_loop():
-    yield
-    stop_background_loop()
 
 
 @pytest.fixture(params=backends("embedded", "hub on file", "dev server", "one node"))

@@ -19,7 +19,7 @@ import time
 
 import rqfast
 from tests.producers.site import Site
-from tests.proxy import contains
+from tests.support.proxy import contains
 
 TIMEOUT = 0.3
 FAULT_SECONDS = 3 * TIMEOUT

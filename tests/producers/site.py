@@ -8,8 +8,8 @@ from contextlib import ExitStack, contextmanager
 from urllib.parse import urlsplit
 
 import rqfast
-from tests.contract.views import CALL_SECONDS, run_async
-from tests.proxy import Proxy
+from tests.support.proxy import Proxy
+from tests.support.views import CALL_SECONDS, run_async
 
 TIMEOUT = 0.5
 

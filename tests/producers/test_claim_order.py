@@ -7,7 +7,7 @@ import contextlib
 import pytest
 
 from rqfast import OutcomeUnknown, Unavailable
-from tests.proxy import contains
+from tests.support.proxy import contains
 
 FILTERS = pytest.mark.parametrize("groups", [{}, {"group_id": "eu/1"}, {"prefix": "eu/"}], ids=["any", "one", "prefix"])
 

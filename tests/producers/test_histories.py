@@ -13,7 +13,7 @@ import pytest
 
 import rqfast
 from tests.producers.history import ROWS_PER_EPISODE, episodes
-from tests.selection import size
+from tests.support.selection import size
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.name != "posix", reason="sends signals")]
 

@@ -3,7 +3,7 @@
 import pytest
 
 from rqfast import Message
-from tests.large_events import order
+from tests.support.large_events import order
 
 pytestmark = pytest.mark.not_on("embedded", "hub on file", reason="a file has no network")
 

@@ -11,10 +11,10 @@ import pytest
 import rqfast
 from rqfast import Message, OutcomeUnknown, PublishIncomplete, RqfastError, StatementError, Unavailable
 from rqfast.backends.hub.client import read_status
-from tests.cluster import wait_until
-from tests.contract.views import run_async
 from tests.producers.site import TIMEOUT
-from tests.proxy import contains, is_write
+from tests.support.cluster import wait_until
+from tests.support.proxy import contains, is_write
+from tests.support.views import run_async
 
 AWAY = (Unavailable, OutcomeUnknown)
 on_servers = pytest.mark.not_on("embedded", "hub on file", reason="a file has no network")

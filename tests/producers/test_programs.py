@@ -15,10 +15,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import rqfast
-from tests.cli.command import COMMAND, SECONDS, environment
-from tests.cluster import wait_until
-from tests.contract.views import run_async
-from tests.script import run_python
+from tests.support.cluster import wait_until
+from tests.support.command import COMMAND, SECONDS, environment
+from tests.support.script import run_python
+from tests.support.views import run_async
 
 pytestmark = pytest.mark.slow
 

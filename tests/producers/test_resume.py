@@ -9,10 +9,10 @@ import pytest
 
 import rqfast
 from rqfast import InvalidMessage, Message, PublishIncomplete
-from tests.cli.command import call
-from tests.cluster import wait_until
-from tests.contract.views import Clock
-from tests.proxy import contains
+from tests.support.cluster import wait_until
+from tests.support.command import call
+from tests.support.proxy import contains
+from tests.support.views import Clock
 
 DAY = 86400
 

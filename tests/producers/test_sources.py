@@ -13,8 +13,8 @@ from contextlib import closing
 import pytest
 
 import rqfast
-from tests.cluster import wait_until
 from tests.producers.site import TIMEOUT
+from tests.support.cluster import wait_until
 
 
 def counts_of(error):

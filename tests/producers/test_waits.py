@@ -8,9 +8,9 @@ import pytest
 
 import rqfast
 from rqfast import OutcomeUnknown, StatementError, Unavailable
-from tests.loops import LOOPS
 from tests.producers.site import TIMEOUT
-from tests.proxy import contains
+from tests.support.loops import LOOPS
+from tests.support.proxy import contains
 
 pytestmark = [pytest.mark.slow, pytest.mark.not_on("hub on file", reason="its futures are those of a node")]
 

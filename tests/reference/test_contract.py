@@ -12,16 +12,8 @@ from dataclasses import replace
 import pytest
 
 from bench.reference import Event, Lease, RqliteTransport
-from tests.contract.views import Clock
-from tests.plain import Plain
-from tests.reference.conftest import PlainQueue
-
-
-def take(plain: Plain, visibility: float = 30.0, min_priority: int = 0) -> Lease:
-    """Claim a message that must exist."""
-    lease = plain.claim("worker", visibility, min_priority)
-    assert lease is not None
-    return lease
+from tests.reference.queues import PlainQueue, take
+from tests.support.views import Clock
 
 
 def test_fifo_in_a_group(plain: PlainQueue) -> None:

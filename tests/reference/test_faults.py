@@ -11,10 +11,9 @@ from urllib.parse import urlsplit
 import pytest
 
 from bench.reference import Event, statements
-from tests.contract.views import Clock
-from tests.proxy import Proxy
-from tests.reference.conftest import PlainQueue
-from tests.reference.test_contract import take
+from tests.reference.queues import PlainQueue, take
+from tests.support.proxy import Proxy
+from tests.support.views import Clock
 
 CLAIMS = 300
 

@@ -24,8 +24,8 @@ from prometheus_client import CollectorRegistry
 import rqfast
 import rqfast.web
 from rqfast.observe.prometheus import Metrics, QueueCollector
-from tests.cli.command import call, commands, rqfast_command
-from tests.unit.test_public import MODULES
+from tests.support.command import call, commands, rqfast_command
+from tests.support.public import MODULES
 from tests.web.incident import running
 
 Facts = Iterator[tuple[str, Iterable[str]]]

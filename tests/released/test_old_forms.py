@@ -23,7 +23,7 @@ from rqfast import old_forms
 from rqfast.devserver import DevServer
 from rqfast.observe.prometheus import QueueCollector
 from rqfast.worker.lifespan import starlette
-from tests.cli.command import call
+from tests.support.command import call
 
 # The tests named "switch" run twice: here, and in a process with RQFAST_OLD_FORMS=1.
 OLD = os.environ.get("RQFAST_OLD_FORMS") == "1"

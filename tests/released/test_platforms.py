@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[2]
 def test_all_modules_and_the_tests_of_a_wheel_load_without_unix():
     command = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["cibuildwheel"]["test-command"]
     folders = [word for word in command.split() if word.startswith("tests/")]
-    arguments = [sys.executable, "-m", "tests.without_unix", "--collect-only", "-q", *folders]
+    arguments = [sys.executable, "-m", "tests.support.without_unix", "--collect-only", "-q", *folders]
     done = subprocess.run(arguments, cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
     contract = "".join(line for line in done.stdout.splitlines() if line.startswith("tests/contract/test_order.py"))

@@ -21,8 +21,8 @@ from rqfast import Message
 from rqfast.sql.names import table_names
 from rqfast.sql.objects import OBJECTS
 from rqfast.testing import Clock
-from tests.contract.conftest import ENGINES
-from tests.contract.views import QueueUnderTest, queue_name
+from tests.support.backends import ENGINES
+from tests.support.views import QueueUnderTest, queue_name
 
 HOUR, DAY, DAYS = 3600, 86_400, 31
 IMPORT_ROWS, TENANTS, CLIENTS = 6000, 40, 6

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import socket
 from collections.abc import Callable, Iterator
@@ -13,40 +12,18 @@ from urllib.parse import quote
 import pytest
 
 import rqfast
-from tests.cluster import Cluster
-from tests.devserver import DevServer
-from tests.proxy import ProxiedCluster, Proxy, contains
+from tests.security.logins import IN_URL, PASSWORD, SHORT, USER, at_once, each_way
 from tests.security.strangers import Answer, Stranger, listing, refuses
-from tests.time_limit import within
+from tests.support.cluster import Cluster
+from tests.support.devserver import DevServer
+from tests.support.proxy import ProxiedCluster, Proxy, contains
 
-USER, PASSWORD = "us@er", "p@ss:w/rd%41?#,[]& ü"
 AUTH = (USER, PASSWORD)
-IN_URL = f"{quote(USER, safe='')}:{quote(PASSWORD, safe='')}@"
 SENT = "Basic " + base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()
-SHORT: dict[str, Any] = {"connect_retries": 1, "retry_delay": 0.2}
 
 
 def with_user(url: str, user: str = IN_URL) -> str:
     return url.replace("//", f"//{user}", 1)
-
-
-async def opened(url: str, **options: Any) -> None:
-    async with rqfast.connect_async(url, **options):
-        pass
-
-
-WAYS: dict[str, Callable[..., object]] = {
-    "sync": lambda url, **options: rqfast.connect(url, **options).close(),
-    "async": lambda url, **options: asyncio.run(opened(url, **options)),
-}
-each_way = pytest.mark.parametrize("way", [pytest.param(WAYS[name], id=name) for name in WAYS])
-
-
-def at_once(kind: type[BaseException], step: Callable[[], object], match: str) -> BaseException:
-    """Check that the error comes long before the 30 s timeout for finding a leader."""
-    with within(15), pytest.raises(kind, match=match) as caught:
-        step()
-    return caught.value
 
 
 @pytest.fixture(scope="module")

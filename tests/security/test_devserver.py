@@ -19,8 +19,8 @@ from pathlib import Path
 import pytest
 
 from rqfast.devserver import DevServer, guard, intake
-from tests.cluster import wait_until
-from tests.devserver import DevDatabase, ask
+from tests.support.cluster import wait_until
+from tests.support.devserver import DevDatabase, ask
 
 HOST = b"Host: 127.0.0.1\r\n"
 

@@ -23,8 +23,8 @@ from rqfast.backends.hub.address import is_trusted, peer_user
 from rqfast.backends.hub.client import read_status
 from rqfast.backends.hub.frames import MAX_REQUEST, PROTOCOL, FrameReader, frame
 from rqfast.sql.migrations import SCHEMA_VERSION
-from tests.cluster import wait_until
-from tests.hub import HubInThread
+from tests.support.cluster import wait_until
+from tests.support.hub import HubInThread
 
 if sys.platform == "win32":
     pytest.skip("this system has no Unix sockets", allow_module_level=True)

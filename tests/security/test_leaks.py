@@ -30,9 +30,9 @@ from rqfast.soak.plan import Plan
 from rqfast.soak.report import page, summary
 from rqfast.soak.run import Result
 from rqfast.soak.timelines import QueueHistory
-from tests.devserver import DevServer
-from tests.proxy import Proxy, is_write
 from tests.security.strangers import Stranger, refuses
+from tests.support.devserver import DevServer
+from tests.support.proxy import Proxy, is_write
 
 PASSWORD = "pa55-w0rd/with@all:of%it"
 PAYLOAD, HEADER, PARAMETER = "p4yl0ad-5ecret", "h3ader-5ecret", "p4rameter-5ecret"

@@ -20,8 +20,8 @@ from rqfast.inbox.statements import RETRY_LATER, InboxStatements, Indexes, Table
 from rqfast.inbox.table import Address, Inbox
 from rqfast.sql import Statements, migrations
 from rqfast.sql.names import quote
-from tests.devserver import DevServer
-from tests.proxy import Proxy
+from tests.support.devserver import DevServer
+from tests.support.proxy import Proxy
 
 SOURCE = Path(rqfast.__file__).parent
 SQL = re.compile(

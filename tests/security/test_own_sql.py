@@ -12,8 +12,8 @@ import pytest
 import rqfast
 from rqfast.sql import Statements
 from rqfast.sql.user_statements import check_for_hub, check_statements, split_script
-from tests.cluster import Cluster
-from tests.devserver import DevServer
+from tests.support.cluster import Cluster
+from tests.support.devserver import DevServer
 
 Sql = list[Any]
 

@@ -18,12 +18,12 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.cluster import Cluster
-from tests.proxy import Proxy
-from tests.script import run_python
 from tests.security.certificates import Authority
+from tests.security.logins import IN_URL, PASSWORD, SHORT, at_once, each_way
 from tests.security.strangers import Answer, Stranger, listing, refuses
-from tests.security.test_credentials import IN_URL, PASSWORD, SHORT, at_once, each_way
+from tests.support.cluster import Cluster
+from tests.support.proxy import Proxy
+from tests.support.script import run_python
 
 SECURITY = Path(__file__).parents[2] / "SECURITY.md"
 AUTH = ("user", "s3cret/:@%")

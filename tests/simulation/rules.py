@@ -6,9 +6,9 @@ from collections import Counter, defaultdict
 from itertools import pairwise
 from math import inf
 
-from tests.simulation.machine import REQUEST_TIMEOUT
 from tests.simulation.scenarios import HOUR
 from tests.simulation.world import RETRY_SECONDS, VISIBILITY
+from tests.support.machine import REQUEST_TIMEOUT
 
 RULES = []
 

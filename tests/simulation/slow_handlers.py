@@ -11,8 +11,8 @@ import sys
 import time
 
 import rqfast
-from tests.simulation.machine import Loop, Machine
 from tests.simulation.world import Process
+from tests.support.machine import Loop, Machine
 
 
 async def handle_all(path):

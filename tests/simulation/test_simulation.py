@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.moving.test_released_workers import ROOT, source_of
 from tests.simulation.scenarios import HOUR
+from tests.support.older import ROOT, source_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

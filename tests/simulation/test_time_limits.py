@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from tests.moving.test_released_workers import ROOT
 from tests.simulation.time_limits import OUTAGE, TIMEOUT
+from tests.support.older import ROOT
 
 pytestmark = pytest.mark.slow
 

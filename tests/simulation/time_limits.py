@@ -12,8 +12,8 @@ import time
 from contextlib import suppress
 
 import rqfast
-from tests.simulation.machine import Loop, Machine
 from tests.simulation.world import Process
+from tests.support.machine import Loop, Machine
 
 TIMEOUT, OUTAGE, ROUND_TRIP = 10, 20, 0.08
 

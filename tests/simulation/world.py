@@ -14,8 +14,8 @@ from math import inf
 
 import rqfast
 from rqfast import Ack, Context, Dead, Message, Retry
-from tests.simulation.machine import EPOCH, REQUEST_TIMEOUT, Loop, Machine
 from tests.simulation.scenarios import Job
+from tests.support.machine import EPOCH, REQUEST_TIMEOUT, Loop, Machine
 
 VISIBILITY = 30
 RESTART_SECONDS, RETRY_SECONDS, BURST_PAUSE = 1, 3, 40

@@ -7,9 +7,9 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.harness.link import Delays, milliseconds
 from tests.soak.faulty_clients import FAULTY_CLIENTS
 from tests.soak.program import Settings, run
+from tests.support.link import Delays, milliseconds
 
 EACH_MINUTE = {"messages": 33_400, "taken-over": 4, "kills": 4, "lost-replies": 4}
 LOAD = ("--groups", "2000", "--publishers", "2", "--workers", "3", "--subscribers", "4", "--batch", "400", "--backlog",

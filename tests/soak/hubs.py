@@ -5,10 +5,10 @@ from __future__ import annotations
 import signal
 import time
 
-from tests.cluster import Node, ServerError
-from tests.hub import HubProcess
 from tests.soak.network import Act, Seen
 from tests.soak.site import Site
+from tests.support.cluster import Node, ServerError
+from tests.support.hub import HubProcess
 
 
 def kill(site: Site, node: Node | None) -> Seen:

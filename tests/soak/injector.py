@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import IO
 
 from rqfast.soak.faults import LOST_REPLY
-from tests.cluster import ServerError
 from tests.soak import hubs, network, nodes
 from tests.soak.network import Act, Seen
 from tests.soak.site import Site
+from tests.support.cluster import ServerError
 
 MISSED = 5
 LINE = "\n"

@@ -8,9 +8,9 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from tests.cluster import Node
-from tests.proxy import Exchange, Match, Proxy, ProxyError, Rule, is_write
 from tests.soak.site import Site
+from tests.support.cluster import Node
+from tests.support.proxy import Exchange, Match, Proxy, ProxyError, Rule, is_write
 
 MANY = 10
 WAIT_SECONDS = 3.0

@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import time
 
-from tests.cluster import Cluster, Node, ServerError, free_port, wait_until
-from tests.proxy import Exchange, Rule
 from tests.soak.network import Act, Seen
 from tests.soak.site import LEADER_SECONDS, Site
+from tests.support.cluster import Cluster, Node, ServerError, free_port, wait_until
+from tests.support.proxy import Exchange, Rule
 
 HOURS, MINUTES = 3600.0, 60.0
 

@@ -24,11 +24,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import rqfast
-from bench.harness.link import NO_DELAYS, Delays
 from rqfast.backends.hub.address import HUB_VARIABLE
 from tests.soak.faulty_clients import VARIABLE
 from tests.soak.injector import Injector
 from tests.soak.site import Site, site
+from tests.support.link import NO_DELAYS, Delays
 
 BROKEN, TOO_LITTLE = 1, 2
 QUEUE = "soak"

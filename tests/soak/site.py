@@ -9,11 +9,11 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
-from bench.harness.link import NO_DELAYS, Delays, Links
-from tests.cluster import Cluster, Node, free_port
-from tests.devserver import DevServer
-from tests.hub import HubProcess
-from tests.proxy import ProxiedCluster, Proxy
+from tests.support.cluster import Cluster, Node, free_port
+from tests.support.devserver import DevServer
+from tests.support.hub import HubProcess
+from tests.support.link import NO_DELAYS, Delays, Links
+from tests.support.proxy import ProxiedCluster, Proxy
 
 REMEMBERED = 200
 LEADER_SECONDS = 60.0

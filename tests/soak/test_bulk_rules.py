@@ -10,7 +10,7 @@ import pytest
 from rqfast.errors import OutcomeUnknown, PublishIncomplete, RqfastError, Unavailable
 from rqfast.soak.journal import DONE, FLUSH, IMPORT, PUBLISH_SOON, REFUSED, UNKNOWN, Call, RecordedStats, Sent
 from rqfast.soak.recorder import add_rows_result
-from tests.unit.test_history import History
+from tests.support.histories import History
 
 
 class Producer(History):

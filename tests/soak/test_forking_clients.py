@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from rqfast.soak.journal import DONE, RunFolder
-from tests.contract.processes import HAS_FORK
-from tests.soak.test_soak import soak
+from tests.soak.command import soak
+from tests.support.processes import HAS_FORK
 
 pytestmark = pytest.mark.slow
 

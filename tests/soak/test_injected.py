@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from tests.selection import size
 from tests.soak.program import Settings, run
+from tests.support.selection import size
 
 pytestmark = pytest.mark.slow
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import random
 
-from tests.cluster import Node
 from tests.soak.injector import Deck
 from tests.soak.network import Seen
 from tests.soak.site import Site
+from tests.support.cluster import Node
 
 
 def hits_nothing(site: Site, node: Node | None) -> Seen:

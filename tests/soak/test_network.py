@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.proxy import Exchange
 from tests.soak.network import is_applied
+from tests.support.proxy import Exchange
 
 ROW: dict[str, Any] = {"last_insert_id": 3, "rows_affected": 1}
 REFUSED = {"error": "CHECK constraint failed: fence"}

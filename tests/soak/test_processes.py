@@ -18,8 +18,8 @@ from rqfast.soak.plan import Plan
 from rqfast.soak.processes import Kill, ProcessGroup
 from rqfast.soak.recorder import Recorder
 from rqfast.soak.run import record_final_state, run
-from tests.cluster import free_port
 from tests.soak.faulty_clients import FaultyTransport
+from tests.support.cluster import free_port
 
 SECONDS = 60.0
 

@@ -8,8 +8,8 @@ from http.client import HTTPConnection
 
 import pytest
 
-from bench.harness.link import Delays
 from tests.soak.site import site
+from tests.support.link import Delays
 
 
 @pytest.mark.cluster

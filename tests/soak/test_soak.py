@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import subprocess
-import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -18,34 +16,12 @@ from rqfast.soak.events import has_zstd
 from rqfast.soak.journal import RUN_CLAIMS
 from rqfast.soak.plan import Plan, SoakError
 from rqfast.soak.run import run
-from tests.cli.command import call
-from tests.cluster import Cluster
-from tests.devserver import DevServer
-from tests.proxy import Proxy, is_write
+from tests.soak.command import soak
 from tests.soak.faulty_clients import FAULTY_CLIENTS, VARIABLE, FaultyProducer
-
-SECONDS = 100.0
-SHORT = (
-    "--minutes", "0.07", "--visibility", "1.5", "--kill-every", "1", "--groups", "12", "--workers",
-    "3", "--publishers", "2", "--backlog", "300", "--drain", "8", "--need-messages", "100",
-    "--need-taken-over", "1",
-)  # fmt: skip
-
-
-def soak(folder: Path, url: str, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
-    """Run the command with its temporary files in folder/tmp."""
-    (folder / "tmp").mkdir(exist_ok=True)
-    source = os.pathsep.join(map(str, (Path(rqfast.__file__).parents[1], Path(__file__).parents[2])))
-    program = "tests.soak.faulty_clients" if VARIABLE in variables else "rqfast.cli"
-    kept = {name: value for name, value in os.environ.items() if name not in ("FORCE_COLOR", "RQFAST_URL", VARIABLE)}
-    return subprocess.run(
-        [sys.executable, "-m", program, "soak", "--url", url, *SHORT, *arguments],
-        env=kept | {"TMPDIR": str(folder / "tmp"), "TEMP": str(folder / "tmp"), "PYTHONPATH": source} | variables,
-        cwd=folder,
-        capture_output=True,
-        encoding="utf-8",
-        timeout=SECONDS,
-    )
+from tests.support.cluster import Cluster
+from tests.support.command import call
+from tests.support.devserver import DevServer
+from tests.support.proxy import Proxy, is_write
 
 
 def check_passed(done: subprocess.CompletedProcess[str], folder: Path) -> str:

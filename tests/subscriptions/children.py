@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from rqfast import Context, Worker
-from tests.contract.processes import CONTEXT
-from tests.subscriptions.place import Place
+from tests.support.place import Place
+from tests.support.processes import CONTEXT
 
 # Timeout for a child to start or to do a step. It is generous, since only completion matters.
 SECONDS = 40.0

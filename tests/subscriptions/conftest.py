@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.contract.conftest import BEHIND_HUB, ENGINES, IN_PROCESS
-from tests.selection import BACKENDS
-from tests.subscriptions.place import Place
+from tests.support.backends import BEHIND_HUB, ENGINES, IN_PROCESS
+from tests.support.place import Place
+from tests.support.selection import BACKENDS
 
 EACH = [
     pytest.param(engine, id=engine, marks=() if engine in IN_PROCESS else pytest.mark.cluster(engine))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from rqfast import Context
-from tests.subscriptions.place import serving, until
+from tests.support.place import serving, until
 
 GROUPS = [f"g{n}" for n in range(4)]
 

@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from math import inf
 
 from rqfast import Message, connect
-from tests.contract.processes import CONTEXT
 from tests.subscriptions.children import SECONDS, lines
 from tests.subscriptions.mix_process import CRASHED, VISIBILITY, Setup, work_until_done
+from tests.support.processes import CONTEXT
 
 SHOP, LIMITED = "shop/", "shop/limited/"
 MAX_PROCESSES = 40

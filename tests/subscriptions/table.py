@@ -12,7 +12,7 @@ from rqfast.inbox.columns import Column
 from rqfast.inbox.row import Row
 from rqfast.inbox.table import Address, Inbox
 from rqfast.worker.sources.inbox_source import InboxSource
-from tests.contract.views import Database, queue_name
+from tests.support.views import Database, queue_name
 
 T = TypeVar("T")
 

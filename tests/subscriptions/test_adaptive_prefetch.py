@@ -10,7 +10,7 @@ import pytest
 
 from rqfast import Ack, Column, Context, Inbox, Retry, Worker
 from rqfast.testing import TestWorker
-from tests.subscriptions.place import SECONDS, run, serving, until
+from tests.support.place import SECONDS, run, serving, until
 
 CAP = {"max_attempts": 5, "dead_letter": True}
 

@@ -11,9 +11,9 @@ import pytest
 from rqfast import ConfigError, Inbox, Retry, Worker
 from rqfast.worker.call import attempt
 from rqfast.worker.lifecycle import heartbeat
-from tests.subscriptions.place import SECONDS, run, serving, until
 from tests.subscriptions.table import DDL, ROLES
-from tests.subscriptions.test_step_constructs import kit
+from tests.subscriptions.workers import kit
+from tests.support.place import SECONDS, run, serving, until
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from rqfast import Ack, Context, Dead, Drop, Outcome, Retry, Worker
-from tests.subscriptions.place import Place, run, serving, until
+from tests.support.place import Place, run, serving, until
 
 
 @dataclass

@@ -8,8 +8,8 @@ import time
 import pytest
 
 from rqfast import Ack, Context, Counts, Message, Retry, Worker
-from tests.subscriptions.place import SECONDS, run, until
 from tests.subscriptions.table import Table
+from tests.support.place import SECONDS, run, until
 
 
 def test_an_empty_queue(place):

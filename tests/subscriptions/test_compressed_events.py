@@ -13,9 +13,9 @@ import pytest
 
 import rqfast
 from rqfast._core import Claim
-from tests.large_events import WITHOUT_ZSTD, ZSTD, order
-from tests.subscriptions.place import SECONDS, run
 from tests.subscriptions.table import DDL, ROLES
+from tests.support.large_events import WITHOUT_ZSTD, ZSTD, order
+from tests.support.place import SECONDS, run
 
 pytest.importorskip(ZSTD)
 

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from rqfast import Context, DeadLetter
-from tests.contract.processes import HAS_SIGKILL
 from tests.subscriptions.children import LONG, Child, lines
-from tests.subscriptions.place import SECONDS, Place, run, serving, until
+from tests.support.place import SECONDS, Place, run, serving, until
+from tests.support.processes import HAS_SIGKILL
 
 pytestmark = pytest.mark.slow
 

@@ -11,8 +11,8 @@ import pytest
 from rqfast import Context, Worker, connect, connect_async
 from rqfast._core import Claim
 from rqfast.devserver import DevServer
-from tests.proxy import Proxy, contains
-from tests.subscriptions.place import run, serving, until
+from tests.support.place import run, serving, until
+from tests.support.proxy import Proxy, contains
 
 pytestmark = pytest.mark.slow
 

@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from tests.contract.conftest import ENGINES
-from tests.contract.processes import CONTEXT
-from tests.contract.views import Database
-from tests.script import run_python
-from tests.selection import size
 from tests.subscriptions.killing import EXIT, run_example
+from tests.support.backends import ENGINES
+from tests.support.processes import CONTEXT
+from tests.support.script import run_python
+from tests.support.selection import size
+from tests.support.views import Database
 
 pytestmark = pytest.mark.slow
 

@@ -9,11 +9,9 @@ import pytest
 
 from rqfast import Ack, Context, Dead, Drop, Exponential, Retry, RetryAfter
 from tests.subscriptions.crashing import capped
-from tests.subscriptions.place import run, until
 from tests.subscriptions.table import Table
-from tests.subscriptions.test_run_batches import fill, insert, make_table
-from tests.subscriptions.test_step_constructs import kit
-from tests.subscriptions.test_suspects import burst
+from tests.subscriptions.workers import burst, fill, insert, kit, make_table
+from tests.support.place import run, until
 
 each_form = pytest.mark.parametrize("depth", [None, 500], ids=["batch", "batch and run"])
 

@@ -14,10 +14,8 @@ import pytest
 import rqfast
 from rqfast import Ack, Context, Drop, Retry
 from tests.subscriptions.crashing import capped
-from tests.subscriptions.place import run
-from tests.subscriptions.test_run_batches import fill
-from tests.subscriptions.test_step_constructs import kit
-from tests.subscriptions.test_suspects import burst
+from tests.subscriptions.workers import burst, fill, kit
+from tests.support.place import run
 
 
 @pytest.mark.parametrize("options", [{}, {"run": 5}, {"timeout": 60}], ids=str)

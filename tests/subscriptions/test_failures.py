@@ -26,8 +26,8 @@ from rqfast import (
     RetryAfter,
     Worker,
 )
-from tests.contract.views import Clock
-from tests.subscriptions.place import SECONDS, Place, run, serving, until
+from tests.support.place import SECONDS, Place, run, serving, until
+from tests.support.views import Clock
 
 
 @dataclass

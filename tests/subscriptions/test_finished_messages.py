@@ -9,7 +9,7 @@ import weakref
 import pytest
 
 from rqfast import Dead, Retry
-from tests.subscriptions.place import run, serving, until
+from tests.support.place import run, serving, until
 
 OPTIONS = [{}, {"timeout": 600}, {"prefetch": 4}, {"run": 4}, {"batch": 4}, {"batch": 4, "run": 4}]
 ERRORS = {"an error": ValueError, "Dead": lambda: Dead("no address"), "Retry": lambda: Retry(600)}

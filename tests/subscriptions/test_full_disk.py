@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from rqfast import Ack, Context
-from tests.contract.conftest import EmbeddedDatabase
-from tests.contract.storage import filled, small_disk
-from tests.subscriptions.place import Place, run, serving, until
-from tests.subscriptions.test_stalls_and_stops import Jobs
+from tests.subscriptions.jobs import Jobs
+from tests.support.databases import EmbeddedDatabase
+from tests.support.place import Place, run, serving, until
+from tests.support.storage import filled, small_disk
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="mounts a small disk")
 

@@ -8,8 +8,8 @@ import pytest
 
 from rqfast import Column, Inbox, Worker, connect, connect_async
 from rqfast.devserver import DevServer
-from tests.proxy import Proxy
-from tests.subscriptions.place import run, serving, until
+from tests.support.place import run, serving, until
+from tests.support.proxy import Proxy
 
 
 def contains(text):

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 import pytest
 
 from rqfast.worker.outcomes import Ack, Retry
-from tests.cluster import Cluster
-from tests.contract.conftest import ClusterDatabase
-from tests.proxy import Exchange, ProxiedCluster, Proxy, Rule, is_write
 from tests.subscriptions.table import Table, nothing, soon, take
+from tests.support.cluster import Cluster
+from tests.support.databases import ClusterDatabase
+from tests.support.proxy import Exchange, ProxiedCluster, Proxy, Rule, is_write
 
 pytestmark = pytest.mark.cluster
 

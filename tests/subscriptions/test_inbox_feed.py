@@ -25,9 +25,9 @@ from rqfast.inbox.statements import optional_indexes
 from rqfast.inbox.table import Inbox
 from rqfast.worker.outcomes import Ack, Dead, Drop, Retry, RetryAfter
 from rqfast.worker.sources.inbox_source import InboxSource
-from tests.contract.conftest import BEHIND_HUB, ENGINES, IN_PROCESS
-from tests.contract.views import queue_name
 from tests.subscriptions.table import DDL, Table, nothing, soon, take
+from tests.support.backends import BEHIND_HUB, ENGINES, IN_PROCESS
+from tests.support.views import queue_name
 
 CLAIM = "CREATE INDEX {table}_claim ON {table}(target,prio,retry_at)"
 LOCK = "CREATE INDEX {table}_lock ON {table}(target,locked_until) WHERE locked_until IS NOT NULL"

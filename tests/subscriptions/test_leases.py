@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from rqfast import Ack, Context, LeaseLost, RqfastError, Worker
-from tests.contract.views import Clock
-from tests.subscriptions.place import SECONDS, Place, run, serving, until
+from tests.support.place import SECONDS, Place, run, serving, until
+from tests.support.views import Clock
 
 # Long enough never to end in a test.
 LONG = 60.0

@@ -13,7 +13,7 @@ from aiohttp import ClientSession, web
 from rqfast import RqfastError, Worker
 from rqfast.transport.user_sql import Database
 from rqfast.worker.lifespan import aiohttp_web, serving
-from tests.subscriptions.place import Place, run, until
+from tests.support.place import Place, run, until
 
 
 def service(place: Place) -> tuple[Worker, list[int]]:

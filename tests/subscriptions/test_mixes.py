@@ -21,7 +21,7 @@ from tests.subscriptions import mix_crash_rules, mix_process
 from tests.subscriptions.crashing import make_suspects
 from tests.subscriptions.mix_crashes import CrashMix
 from tests.subscriptions.mixes import GROUPS, LIMITED, Mix
-from tests.subscriptions.place import SECONDS, run, serving, until
+from tests.support.place import SECONDS, run, serving, until
 
 # Set RQFAST_MIXES for a longer search.
 SEEDS = range(int(os.environ.get("RQFAST_MIXES", "24")))

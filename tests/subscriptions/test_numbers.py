@@ -13,7 +13,7 @@ import pytest
 import rqfast
 from rqfast import Context, Dead, Id, Inbox, InvalidMessage, LockedUntil, Payload, Worker
 from rqfast.testing import TestWorker
-from tests.subscriptions.place import Place, run, serving, until
+from tests.support.place import Place, run, serving, until
 
 BIG = 89490200001234567891
 

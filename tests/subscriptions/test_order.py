@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from rqfast import Ack, Context, Dead, Drop, Exponential, Outcome, Retry, RetryAfter
-from tests.subscriptions.place import Place, run, serving, until
+from tests.support.place import Place, run, serving, until
 
 
 def test_four_workers_keep_the_order_of_eight(place: Place) -> None:

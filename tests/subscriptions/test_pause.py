@@ -13,7 +13,7 @@ import pytest
 
 from rqfast import ConfigError, Context, RqfastError, Worker
 from tests.subscriptions.children import Child, lines
-from tests.subscriptions.place import SECONDS, Place, run, serving, until
+from tests.support.place import SECONDS, Place, run, serving, until
 
 # How long to wait for what must not happen. A faulty worker would act at once, as a local publish notifies it.
 MOMENT = 0.3

@@ -9,8 +9,8 @@ import pytest
 
 from rqfast import ConfigError, Context, Retry, Worker
 from rqfast.testing import Clock
-from tests.subscriptions.place import run, serving, until
 from tests.subscriptions.table import Table
+from tests.support.place import run, serving, until
 
 
 class Busy:

@@ -11,9 +11,9 @@ import pytest
 import rqfast
 from rqfast import Context, Unavailable, Worker
 from rqfast.devserver import DevServer
-from tests.cli.command import COMMAND, call
-from tests.cluster import Cluster
-from tests.subscriptions.place import run, serving, until
+from tests.support.cluster import Cluster
+from tests.support.command import COMMAND, call
+from tests.support.place import run, serving, until
 
 ONCE = {"max_attempts": 1, "dead_letter": True}
 

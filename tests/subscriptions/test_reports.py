@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from rqfast import WorkerInfo
-from tests.subscriptions.place import Place, run, serving, until
+from tests.support.place import Place, run, serving, until
 
 
 def test_a_worker_is_listed_while_it_runs(place: Place) -> None:

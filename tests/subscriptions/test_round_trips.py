@@ -22,8 +22,8 @@ from pydantic import BaseModel, Json, SecretStr
 from typing_extensions import TypeAliasType, TypedDict
 
 import rqfast
-from tests.selection import size
-from tests.subscriptions.test_typed_events import Computed, Crossed, Initialized, Order, delivered, row_of
+from tests.support.selection import size
+from tests.support.typed_events import Computed, Crossed, Initialized, Order, delivered, row_of
 
 Size = enum.Enum("Size", {"SMALL": "s", "LARGE": "l"})
 Corner = enum.Enum("Corner", {"TOP": (0, 1), "DAY": date(2026, 1, 2)})

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import random
 import time
 from collections import Counter, defaultdict
@@ -12,28 +11,14 @@ import pytest
 
 from rqfast import Ack, Context, Dead, Drop, Hooks, Message, Retry, Worker
 from rqfast.testing import TestWorker
-from tests.subscriptions.place import run, serving, until
+from tests.subscriptions.workers import fill, insert, make_table
+from tests.support.place import run, serving, until
 
 HINT = "pass run="
 
 
-async def fill(place, count, groups):
-    async with place.connect() as transport:
-        await transport.publish_many((f"g{n % groups}", n) for n in range(count))
-
-
 def by_group(numbers, groups):
     return [[n for n in numbers if n % groups == group] for group in range(groups)]
-
-
-def make_table(place):
-    table = f"rqfast_{place.queue}_numbers"  # With this name, it is dropped with the queue.
-    place.execute(f"CREATE TABLE {table}(n INT UNIQUE CHECK(n<>-1))")
-    return table
-
-
-def insert(table, numbers):
-    return Ack(with_statements=[[f"INSERT INTO {table} SELECT value FROM json_each(?)", json.dumps(numbers)]])
 
 
 @pytest.mark.parametrize(("groups", "depth", "concurrency"), [(1, 100, 10), (8, 100, 400), (8, 5, 10), (600, 100, 10)])

@@ -10,9 +10,9 @@ import pytest
 
 from rqfast import Ack, Context, Dead, Drop, Hooks, Retry, RetryAfter, Worker, connect_async
 from rqfast.testing import TestWorker
-from tests.devserver import DevServer
 from tests.subscriptions.crashing import crash_in_slots
-from tests.subscriptions.place import Place, run, serving, until
+from tests.support.devserver import DevServer
+from tests.support.place import Place, run, serving, until
 
 # Long enough never to end in a test.
 LONG = 60.0

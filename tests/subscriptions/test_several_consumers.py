@@ -10,9 +10,9 @@ import pytest
 
 import rqfast
 from rqfast import Ack, Context, Dead, Inbox, Message
-from tests.contract.test_interrupted_calls import ALWAYS
-from tests.contract.views import queue_name
-from tests.subscriptions.place import run, serving, until
+from tests.contract.operating import ALWAYS
+from tests.support.place import run, serving, until
+from tests.support.views import queue_name
 
 
 @pytest.mark.parametrize("options", [{}, {"run": 10}])

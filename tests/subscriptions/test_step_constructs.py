@@ -14,14 +14,8 @@ from fractions import Fraction
 import pytest
 
 from rqfast import Dead, InvalidMessage, Retry, Worker
-from rqfast.testing import TestWorker
-from tests.subscriptions.place import SECONDS, run, serving, until
-
-
-def kit(handler, worker=None, **options):
-    worker = worker or Worker()
-    worker.subscriber(**options)(handler)
-    return TestWorker(worker, timeout=SECONDS)
+from tests.subscriptions.workers import kit
+from tests.support.place import SECONDS, run, serving, until
 
 
 async def gather(*calls):

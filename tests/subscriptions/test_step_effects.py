@@ -12,8 +12,8 @@ import pytest
 
 from rqfast import Context, Dead, Retry, RqfastError, StatementError, Worker
 from rqfast.testing import TestWorker
-from tests.proxy import Proxy, contains
-from tests.subscriptions.place import Place, run, serving, until
+from tests.support.place import Place, run, serving, until
+from tests.support.proxy import Proxy, contains
 
 
 def write(ctx: Context, what: str, table: str = "effects") -> str:

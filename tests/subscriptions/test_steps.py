@@ -28,7 +28,7 @@ from rqfast import (
 )
 from rqfast.testing import TestWorker
 from rqfast.transport.aio import AsyncTransport
-from tests.subscriptions.place import Place, run, serving, until
+from tests.support.place import Place, run, serving, until
 
 DAY = 86400.0
 

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from rqfast import Closed, ConfigError, Context, Counts, RqfastError, Unavailable, Worker, connect
-from tests.cluster import Cluster
 from tests.subscriptions.children import LONG, Child, lines
-from tests.subscriptions.place import SECONDS, Place, run, serving, until
+from tests.support.cluster import Cluster
+from tests.support.place import SECONDS, Place, run, serving, until
 
 # No server listens.
 NOWHERE = "http://127.0.0.1:1"

@@ -11,16 +11,11 @@ import pytest
 from rqfast import Context, Message, Retry, RetryAfter
 from tests.subscriptions.children import Child, lines
 from tests.subscriptions.crashing import GROUPS, Together, capped, crash, crash_in_slots, make_suspects
-from tests.subscriptions.place import SECONDS, run, serving, until
 from tests.subscriptions.table import Table, take
+from tests.subscriptions.workers import burst
+from tests.support.place import SECONDS, run, serving, until
 
 ALL = len(GROUPS)
-
-
-async def burst(place, handler, source=None, **options):
-    worker = place.worker()
-    worker.subscriber(source, name="handle", **options)(handler)
-    return await worker.serve(burst=True)
 
 
 # -- the first crash --------------------------------------------------------------------------------------

@@ -32,8 +32,8 @@ from rqfast import (
     Token,
     Worker,
 )
-from tests.contract.views import Clock, queue_name
-from tests.subscriptions.place import Place, run, serving, until
+from tests.support.place import Place, run, serving, until
+from tests.support.views import Clock, queue_name
 
 FULL = """
 CREATE TABLE {t}(id INTEGER PRIMARY KEY, target TEXT NOT NULL, prio INT NOT NULL DEFAULT 0, retry_at REAL,

@@ -1,7 +1,7 @@
 """An event reaches a handler that is annotated with its type."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, make_dataclass
+from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -14,37 +14,13 @@ import pytest
 from pydantic import BaseModel, Field
 
 import rqfast
-from rqfast.testing import TestWorker
+from tests.support.typed_events import DAY, ID, Computed, Crossed, Initialized, Order, delivered, row_of
 
-ID, DAY = UUID(int=7), date(2026, 1, 2)
 UserId = NewType("UserId", UUID)
-
-
-class Order(BaseModel, strict=True, extra="forbid"):
-    order_id: int = Field(0, alias="orderId")
-    day: date = DAY
 
 
 class Basket(BaseModel):
     all_orders: list[Order] = Field(validation_alias="allOrders")
-
-
-class Crossed(BaseModel):
-    id: int = Field(alias="_id")
-    external: int = Field(alias="id")
-
-
-class Computed(BaseModel, extra="forbid", serialize_by_alias=True):
-    net: int = Field(serialization_alias="Net")
-
-    @pydantic.computed_field
-    def gross(self) -> int:
-        return self.net * 2
-
-
-class Initialized(Order, strict=False):
-    def __init__(self, **fields):
-        super().__init__(**fields)
 
 
 class Wrapped(Order, strict=False):
@@ -74,18 +50,6 @@ class Tree:
 
 
 LEAF = Tree(UserId(ID), (2**70, time(8, 30), Price(Decimal("10.50"))), {"a": Order(orderId=1)}, [])
-
-
-def delivered(event, kind):
-    worker, found = rqfast.Worker(":memory:"), []
-
-    @worker.subscriber(max_attempts=1, dead_letter=True)
-    def handle(message: kind):
-        found.append(message)
-
-    with TestWorker(worker) as test:
-        test.publish("g", event)
-    return found
 
 
 @pytest.mark.parametrize(
@@ -149,10 +113,6 @@ def test_numpy():
 def test_msgspec():
     kind = msgspec.defstruct("Item", [("item_id", UUID)], rename="camel")
     assert delivered(kind(ID), kind) == [kind(ID)]
-
-
-def row_of(kind):
-    return make_dataclass("Row", [("cell", kind)])
 
 
 class Stock(TypedDict):

@@ -14,7 +14,7 @@ from starlette.datastructures import QueryParams
 
 import rqfast
 from rqfast.testing import TestWorker
-from tests.subscriptions.test_typed_events import delivered
+from tests.support.typed_events import delivered
 from tests.tables.stored import refusal, stored
 
 

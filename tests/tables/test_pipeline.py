@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cluster import wait_until
+from tests.support.cluster import wait_until
 
 PROGRAM = [sys.executable, str(Path(__file__).parents[2] / "examples" / "pipeline.py")]
 ROWS = 100_000

@@ -12,7 +12,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, MappedAsDataclass, Session, defer, mapped_column, relationship
 
 import rqfast
-from tests.subscriptions.test_typed_events import delivered
+from tests.support.typed_events import delivered
 from tests.tables.stored import refusal, stored
 
 users = Table("users", MetaData(), Column("id", Integer, primary_key=True), Column("name", String))

@@ -17,8 +17,8 @@ import pytest
 
 from rqfast import connect_async
 from rqfast.backends.rqlite.post import Post
-from tests.contract.views import queue_name
-from tests.devserver import DevDatabase, DevServer
+from tests.support.devserver import DevDatabase, DevServer
+from tests.support.views import queue_name
 
 CALLS = 1000
 # Calls of Python functions per publish, while CALLS publishes are made and awaited.

@@ -19,9 +19,9 @@ from pathlib import Path
 
 import pytest
 
-from tests import cluster as cluster_kit
-from tests.cluster import Cluster, Node, make_certificate, wait_until
-from tests.proxy import ProxiedCluster, Proxy, contains
+from tests.support import cluster as cluster_kit
+from tests.support.cluster import Cluster, Node, make_certificate, wait_until
+from tests.support.proxy import ProxiedCluster, Proxy, contains
 
 pytestmark = pytest.mark.cluster
 
@@ -127,8 +127,8 @@ def test_a_cluster_of_three_survives_kill_and_pause_of_its_leader() -> None:
 def test_a_port_that_is_taken_is_exchanged_for_another(monkeypatch: pytest.MonkeyPatch, one_node: Cluster) -> None:
     real = cluster_kit._bindable
     taken = [one_node.nodes[0].http_port, one_node.nodes[0].raft_port]
-    monkeypatch.setattr("tests.cluster._random_port", lambda: taken.pop() if taken else 0)
-    monkeypatch.setattr("tests.cluster._bindable", lambda port: port or real(0))
+    monkeypatch.setattr("tests.support.cluster._random_port", lambda: taken.pop() if taken else 0)
+    monkeypatch.setattr("tests.support.cluster._bindable", lambda port: port or real(0))
     node = Node("clash")
     try:
         node.start()
@@ -151,7 +151,7 @@ def test_basic_auth_and_tls(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="Windows and macOS send no signal when a parent dies")
 def test_servers_die_with_a_killed_test_process() -> None:
-    script = "import sys; from tests.cluster import Node; n = Node().start(); print(n._process.pid, flush=True)"
+    script = "import sys; from tests.support.cluster import Node; n = Node().start(); print(n._process.pid, flush=True)"
     script += "; sys.stdin.read()"
     child = subprocess.Popen([sys.executable, "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     assert child.stdout is not None

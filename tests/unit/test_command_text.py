@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 import rqfast
-from tests.cli.command import COMMAND, SECONDS, environment
+from tests.support.command import COMMAND, SECONDS, environment
 
 NAME = "Łukasz 日本 🙂"
 LOCALES = {

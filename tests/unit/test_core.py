@@ -45,7 +45,7 @@ from rqfast._core import (
 )
 from rqfast.backends.rqlite.replies import RETURNING
 from rqfast.sql import Statements
-from tests.selection import size
+from tests.support.selection import size
 
 STATEMENTS = Statements(None).queue
 FORBIDDEN = {

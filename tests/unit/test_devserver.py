@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.devserver import DevDatabase, DevServer, ask
+from tests.support.devserver import DevDatabase, DevServer, ask
 
 ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c) SELECT count(*) FROM c"
 

@@ -19,7 +19,7 @@ import pytest
 
 import rqfast
 from rqfast.devserver import DevServer
-from tests.devserver import DevDatabase, ask
+from tests.support.devserver import DevDatabase, ask
 
 ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c) SELECT count(*) FROM c"
 

@@ -10,7 +10,7 @@ from types import MappingProxyType
 import pytest
 
 import rqfast
-from tests.devserver import DevServer
+from tests.support.devserver import DevServer
 
 
 @pytest.mark.parametrize(

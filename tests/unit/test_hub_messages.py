@@ -23,7 +23,7 @@ from rqfast._core import (
     encode_request,
     merge,
 )
-from tests.unit.test_merge import TEXTS, Client, Queue, add_publish, resolve, results
+from tests.unit.merging import TEXTS, Client, Queue, add_publish, resolve, results
 
 LANE = "lane0"
 

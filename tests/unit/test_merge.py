@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import random
 import sqlite3
-from collections.abc import Iterator, Sequence
-from typing import Any
+from collections.abc import Iterator
 
-import orjson
 import pytest
 
 from rqfast._core import (
@@ -15,92 +13,16 @@ from rqfast._core import (
     DEAD,
     DEFER,
     NACK,
-    Batch,
-    Batcher,
     Claim,
     Lease,
-    Program,
-    Reply,
     Request,
-    ResultSlot,
     Settlement,
-    StatementTexts,
     Transaction,
     make_publish,
     merge,
 )
 from rqfast.errors import MalformedReply
-from rqfast.sql import Statements, migrations
-
-STATEMENTS = Statements(None)
-TEXTS = StatementTexts(STATEMENTS.queue, False, STATEMENTS.operate, STATEMENTS.operations)
-CLIENTS = 5
-
-
-class Client:
-    """A client with one lane."""
-
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.number = 0
-        self.batcher = Batcher(100, 1 << 20)
-        self.held: list[Lease[Any]] = []
-
-    def add(self, call: Any) -> Any:
-        call.future = ResultSlot()
-        if isinstance(call, Transaction):
-            for part in (*call.settlements, *call.publishes):
-                part.future = ResultSlot()
-        self.batcher.add(call)
-        return call
-
-    def take(self) -> tuple[Batch, Request]:
-        """Return the next batch and its request."""
-        batch = self.batcher.next_batch()
-        assert batch is not None
-        self.batcher.finish(batch)
-        self.number += 1
-        return batch, batch.request(TEXTS, self.name, self.number, 300.0, "w")
-
-
-class Queue:
-    """A queue in memory."""
-
-    def __init__(self) -> None:
-        self.db = sqlite3.connect(":memory:", isolation_level=None)
-        self.clients = [Client(f"lane{n}") for n in range(CLIENTS)]
-        self.now = 1000.0
-        for text, *parameters in migrations.upgrade_statements(STATEMENTS, None, beside_old=False):
-            self.db.execute(str(text), parameters)
-        names = orjson.dumps([client.name for client in self.clients]).decode()
-        self.db.execute(STATEMENTS.queue["lane_open"], (names, 0.0))
-
-    def run(self, program: Program) -> list[Reply]:
-        """Run the transaction, and return the replies."""
-        self.now += 1.0
-        self.db.execute("BEGIN IMMEDIATE")
-        try:
-            slots = [self.read(statement) for statement in program.statements(self.now)]
-        except sqlite3.Error:
-            self.db.execute("ROLLBACK")
-            raise
-        self.db.execute("COMMIT")
-        replies = program.replies(slots)
-        assert replies is not None and len(replies) == len(program.requests)
-        return replies
-
-    def read(self, statement: Sequence[Any]) -> list[list[Any]]:
-        return [list(row) for row in self.db.execute(statement[0], statement[1:]).fetchall()]
-
-    def read_again(self, request: Request) -> Reply:
-        """Return the reply as the client reads it after a lost reply."""
-        program = merge(TEXTS, [request])
-        slots: list[list[Any] | None] = [[] for _ in program.names]
-        for slot, statement in program.reread_statements():
-            slots[slot] = self.read(statement)
-        replies = program.replies(slots, again=True)
-        assert replies is not None, "the request was not applied"
-        return replies[0]
+from tests.unit.merging import CLIENTS, TEXTS, Queue, add_publish, resolve, results
 
 
 @pytest.fixture
@@ -108,18 +30,6 @@ def queue() -> Iterator[Queue]:
     queue = Queue()
     yield queue
     queue.db.close()
-
-
-def results(reply: Reply) -> tuple[Any, ...]:
-    """What must not depend on how the reply was read."""
-    return reply.base, reply.lost_acks, reply.lost_others, reply.known_seqs, [sorted(rows) for rows in reply.claimed]
-
-
-def resolve(queue: Queue, client: Client, batch: Batch, reply: Reply) -> None:
-    batch.resolve(reply, queue.now, orjson.loads, lambda: queue.now)
-    for call in batch.calls():
-        if isinstance(call, Claim) and call.future.done():
-            client.held += call.future.result() or []
 
 
 @pytest.mark.parametrize("seed", range(30))
@@ -153,12 +63,6 @@ def test_each_request_gets_its_own_reply(queue: Queue, seed: int) -> None:
         assert {seq: event for seq, event in stored.items() if published.get(seq) != event} == {}
         held = [lease.seq for client in queue.clients for lease in client.held]
         assert len(set(held)) == len(held), "two clients have the same message"
-
-
-def add_publish(client: Client, choose: random.Random, full: bool, event: str) -> tuple[Any, str]:
-    group = choose.choice("abcdefghij")
-    call = make_publish(group, event, headers='{"h":1}', dedup_id=choose.choice([None, event])) if full else None
-    return client.add(call or make_publish(group, event)), orjson.dumps(event).decode()
 
 
 def test_a_message_depends_on_its_own_ack(queue: Queue) -> None:

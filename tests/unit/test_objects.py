@@ -12,8 +12,8 @@ import rqfast
 from rqfast.sql import Statements
 from rqfast.sql.definitions import definitions
 from rqfast.sql.objects import OBJECTS, required
-from tests.cli.command import call
 from tests.moving.stored.write import WRITTEN_AT, fill
+from tests.support.command import call
 
 
 def stored(file: str) -> dict[str, str]:

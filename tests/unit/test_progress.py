@@ -7,7 +7,7 @@ import pytest
 from rqfast.soak.checker import check
 from rqfast.soak.journal import LOST, UNKNOWN
 from rqfast.soak.timelines import QueueHistory
-from tests.unit.test_history import History
+from tests.support.histories import History
 
 ALLOWED = 3 * 2 + 50
 

@@ -12,23 +12,7 @@ from typing import Any
 import pytest
 
 import rqfast
-
-# Modules that users import from, with the package that each needs. Each has `__all__`.
-MODULES = {
-    "rqfast": None,
-    "rqfast.adapters.django": "django",
-    "rqfast.adapters.starlette": "starlette",
-    "rqfast.adapters.taskiq": "taskiq",
-    "rqfast.devserver": None,
-    "rqfast.errors": None,
-    "rqfast.observe": None,
-    "rqfast.observe.otel": "opentelemetry",
-    "rqfast.observe.prometheus": "prometheus_client",
-    "rqfast.testing": None,
-    "rqfast.testing.plugin": None,
-    "rqfast.worker": None,
-    "rqfast.worker.lifespan": None,
-}
+from tests.support.public import MODULES
 
 
 def module(name: str) -> Any:

@@ -33,7 +33,7 @@ from rqfast import (
 )
 from rqfast.testing import BlockingTest, Clock, Handled, TestWorker
 from rqfast.transport.user_sql import Database
-from tests.script import run_python
+from tests.support.script import run_python
 
 pytest_plugins = ["rqfast.testing.plugin"]
 

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests import time_limit
+from tests.support import time_limit
 
 
 def test_a_stall_does_not_count():

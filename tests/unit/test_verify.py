@@ -13,7 +13,7 @@ import rqfast
 from rqfast.verify.compare import Row, TableChecksums, advance, first_difference
 from rqfast.verify.nodes import have_same_index
 from rqfast.verify.report import NodeState, TableState
-from tests.cli.command import call
+from tests.support.command import call
 
 COLUMNS = ["seq", "seq", "event", "due"]
 

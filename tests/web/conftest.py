@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
 import rqfast
+from tests.web.pages import HOSTILE, Open
 
 collect_ignore: list[str] = []
 try:
@@ -24,11 +25,7 @@ except ModuleNotFoundError:  # Without the extra there is no page to test.
 else:
     del jinja2
 
-# Markup that would run a script if a page did not escape it.
-HOSTILE = "a/b\"'><script>alert(1)</script>&?#%2F \n é"
 ORIGIN = "http://localhost"
-
-Open: TypeAlias = Callable[..., "TestClient"]
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import threading
 from contextlib import contextmanager
 
 import rqfast
-from tests.cluster import wait_until
+from tests.support.cluster import wait_until
 
 
 def dead_letter(queue, groups, reason="broken"):

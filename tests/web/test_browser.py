@@ -17,8 +17,8 @@ from urllib.request import urlopen
 import pytest
 
 import rqfast
-from tests.cluster import Cluster, free_port, wait_until
-from tests.reports import report
+from tests.support.cluster import Cluster, free_port, wait_until
+from tests.support.reports import report
 from tests.web.incident import blocked, dead_letter, shop
 
 pytestmark = pytest.mark.slow

@@ -7,10 +7,10 @@ from datetime import timedelta
 import pytest
 
 import rqfast
-from tests.cluster import wait_until
-from tests.web.conftest import HOSTILE
+from tests.support.cluster import wait_until
 from tests.web.forms import forms_of, press, send
 from tests.web.incident import blocked, dead_letter, running
+from tests.web.pages import HOSTILE
 
 UNSERVED, HUNG = "no live subscription matches it", "its handler is past its timeout"
 

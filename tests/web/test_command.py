@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.command import call
+from tests.support.command import call
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import rqfast
-from tests.large_events import ZSTD, order
+from tests.support.large_events import ZSTD, order
 
 pytest.importorskip(ZSTD)
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cli.command import call
-from tests.web.conftest import Open
+from tests.support.command import call
 from tests.web.forms import press, send
+from tests.web.pages import Open
 
 FRAMES = 'Traceback (most recent call last):\n  File "shop.py", line 7, in pay\n    pay()\n'
 # The stored errors of each row.

@@ -15,7 +15,7 @@ from rqfast.text import amount
 from rqfast.web.charts import make_charts
 from rqfast.web.data import Point
 from rqfast.web.indent import indent_json
-from tests.cluster import wait_until
+from tests.support.cluster import wait_until
 from tests.web.forms import ORIGIN, press, send
 from tests.web.incident import dead_letter, running, shop
 

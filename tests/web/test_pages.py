@@ -13,10 +13,8 @@ from starlette.testclient import TestClient
 
 import rqfast
 from rqfast.web import app
-from tests.web.conftest import HOSTILE, Open
 from tests.web.forms import press, send
-
-PATHS = ("/", "/groups", "/group?name=retrying", "/message?find=order-0", "/dead", "/schedules", "/limits", "/workers")
+from tests.web.pages import HOSTILE, PATHS, Open
 
 
 def test_the_overview_counts_messages_by_state(browse: Open) -> None:

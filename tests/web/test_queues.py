@@ -17,10 +17,10 @@ from rqfast.backends.schema_admin import drop_queue
 from rqfast.database_url import parse_database_url
 from rqfast.web import app
 from rqfast.web.queues import MAX_OPEN
-from tests.cluster import wait_until
+from tests.support.cluster import wait_until
 from tests.web.forms import ORIGIN, forms_of, press, send
 from tests.web.incident import dead_letter
-from tests.web.test_pages import PATHS
+from tests.web.pages import PATHS
 
 
 @pytest.fixture

@@ -12,9 +12,8 @@ from starlette.requests import Request
 import rqfast
 import rqfast.web
 from rqfast.web.security import HEADERS, Password
-from tests.web.conftest import Open
 from tests.web.forms import forms_of, press, send
-from tests.web.test_pages import PATHS
+from tests.web.pages import PATHS, Open
 
 TEMPLATES = sorted((Path(rqfast.web.__file__).parent / "templates").glob("*.html"))
 STATIC = "/static/style.css"

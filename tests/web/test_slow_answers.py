@@ -8,8 +8,8 @@ from starlette.testclient import TestClient
 import rqfast
 from rqfast.devserver import DevServer
 from rqfast.web import app
-from tests.cluster import wait_until
-from tests.proxy import Proxy
+from tests.support.cluster import wait_until
+from tests.support.proxy import Proxy
 from tests.web.forms import ORIGIN, send
 
 pytestmark = pytest.mark.slow

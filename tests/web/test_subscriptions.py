@@ -1,7 +1,7 @@
 """Who can see and pause which subscriptions."""
 
 import rqfast
-from tests.reports import report, reporting
+from tests.support.reports import report, reporting
 from tests.web.forms import ORIGIN, forms_of
 
 

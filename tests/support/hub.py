@@ -16,7 +16,7 @@ from rqfast.backends.hub.client import read_status
 from rqfast.dispatch.threads.loop_thread import LoopThread
 from rqfast.hub.server import Hub
 from rqfast.transport.connect import make_backend
-from tests.cluster import wait_until
+from tests.support.cluster import wait_until
 
 
 class HubUnderTest:

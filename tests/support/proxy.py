@@ -21,7 +21,7 @@ from types import TracebackType
 from typing import Any, Self, TypedDict, TypeVar, Unpack
 from urllib.parse import urlsplit
 
-from tests.cluster import Cluster, Node
+from tests.support.cluster import Cluster, Node
 
 T = TypeVar("T")
 Headers = list[tuple[str, str]]

@@ -10,7 +10,7 @@ from typing import Any
 
 from rqfast import Worker, connect_async
 from rqfast.sql.names import quote, table_names
-from tests.contract.views import Database, Row, queue_name
+from tests.support.views import Database, Row, queue_name
 
 SECONDS = 30.0
 

@@ -33,7 +33,7 @@ def ask(
 
 
 class DevDatabase:
-    """The database of a running dev server, with the methods of `tests.cluster.Cluster`."""
+    """The database of a running dev server, with the methods of `tests.support.cluster.Cluster`."""
 
     def __init__(self, server: DevServer) -> None:
         self.server = server

@@ -1,4 +1,4 @@
-"""Import all of rqfast, and run pytest, without what Windows lacks: `python -m tests.without_unix tests/unit`.
+"""Import all of rqfast, and run pytest, without what Windows lacks: `python -m tests.support.without_unix tests/unit`.
 
 This finds missing modules and functions. It does not show how Windows behaves, and child processes still have them.
 Only our own modules are deceived, because the standard library needs the real system.

@@ -1,8 +1,9 @@
-"""Build an older commit for `--against`. Builds are kept in build/older."""
+"""Build an older commit, for the tests of releases and for `--against`. Builds are kept in build/older."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -48,3 +49,11 @@ def _run(folder: Path, *command: str, data: bytes = b"", variables: dict[str, st
         reason = done.stderr.decode(errors="replace")[-2000:]
         raise pytest.UsageError(f"--against must name a commit that builds. `{' '.join(command)}` failed: {reason}")
     return done.stdout
+
+
+def source_of(release):
+    """Build a release, and return the folder with its package."""
+    find = ["git", "cat-file", "-e", f"{release}^{{commit}}"]
+    if not shutil.which("git") or subprocess.run(find, cwd=ROOT, capture_output=True).returncode:
+        pytest.skip(f"git does not have the commit {release}")
+    return build(release, optimized=False).source

@@ -8,10 +8,12 @@ import errno
 import os
 import platform
 import shutil
+import sqlite3
 import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -114,3 +116,12 @@ def _refuse(numbers: tuple[int, int]) -> bool:
     filters = _Program(len(program), program)
     # PR_SET_NO_NEW_PRIVS, then PR_SET_SECCOMP with a filter. Both are per thread.
     return libc.prctl(38, 1, 0, 0, 0) == 0 and libc.prctl(22, 2, ctypes.byref(filters), 0, 0) == 0
+
+
+@contextmanager
+def held(path: Path) -> Iterator[sqlite3.Connection]:
+    """Hold the write lock from another connection."""
+    with closing(sqlite3.connect(path, isolation_level=None)) as other:
+        other.execute("BEGIN IMMEDIATE")
+        yield other
+        other.execute("ROLLBACK")

@@ -8,7 +8,7 @@ import multiprocessing
 import os
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
@@ -107,7 +107,7 @@ def serve(connection: Connection, address: Any, skew: float, options: dict[str, 
     """Run the parent's calls one after another."""
     Skew.install(skew)
     try:
-        from tests.contract.views import open_address
+        from tests.support.views import open_address
 
         view: Any = open_address(address, **options)
     except BaseException as error:
@@ -174,7 +174,7 @@ class Log:
 
 def work(address: Any, folder: str, limit: int, many: bool) -> None:
     """Work until a second passes with nothing to claim. `many` claims and settles in batches."""
-    from tests.contract.views import open_address
+    from tests.support.views import open_address
 
     log = Log(Path(folder))
     with open_address(address) as view:
@@ -195,7 +195,7 @@ def work(address: Any, folder: str, limit: int, many: bool) -> None:
 
 def open_and_use(address: Any, number: int) -> None:
     """Open a queue that may not exist yet, publish to it and process one message."""
-    from tests.contract.views import open_address
+    from tests.support.views import open_address
 
     with open_address(address) as view:
         for n in range(5):
@@ -207,7 +207,7 @@ def open_and_use(address: Any, number: int) -> None:
 
 def use_after_fork(address: Any) -> None:
     """Use a view on both sides of a fork. The exit code is 0 if both succeed."""
-    from tests.contract.views import open_address
+    from tests.support.views import open_address
 
     view = open_address(address)
     view.publish("before", 0)
@@ -252,3 +252,9 @@ def join_all(processes: list[Any], seconds: float) -> None:
 
 HAS_FORK = hasattr(os, "fork")
 HAS_SIGKILL = hasattr(signal, "SIGKILL")
+
+
+def run(program: Callable[..., None], *arguments: Any) -> None:
+    process = CONTEXT.Process(target=program, args=arguments, daemon=True)
+    process.start()
+    join_all([process], 110)

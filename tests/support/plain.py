@@ -9,7 +9,7 @@ from typing import Protocol, cast
 import httpx
 
 from bench.reference import AsyncRqliteTransport, Event, Lease, RqliteTransport
-from tests.contract.views import BlockingView, run_async
+from tests.support.views import BlockingView, run_async
 
 COLOURS = ("sync", "async")
 

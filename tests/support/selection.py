@@ -14,7 +14,7 @@ from typing import TypeVar
 
 import pytest
 
-from tests.cluster import find_rqlited
+from tests.support.cluster import find_rqlited
 
 T = TypeVar("T")
 
