@@ -110,6 +110,7 @@ class Attempt(HandlerCall):
 
     def call(self, payload: Any) -> Any:
         """Call the handler, and return its result or its coroutine."""
+        self._check_leases()
         subscription = self._subscription
         if not subscription.signature.takes_context:
             return subscription.handler(payload)
@@ -117,6 +118,12 @@ class Attempt(HandlerCall):
         if subscription.batch is None:
             return subscription.handler(payload, Context(self._deliveries[0], self))
         return subscription.handler(payload, [Context(delivery, self) for delivery in self._deliveries])
+
+    def _check_leases(self) -> None:
+        """Cancel the call if a lease was lost. Another handler may have blocked the loop since the slot checked."""
+        for delivery in self._deliveries:
+            if delivery.lease_lost:
+                raise asyncio.CancelledError
 
     def call_in_thread(self, payload: Any) -> tuple[Any, BaseException | None]:
         """Call a plain handler in this thread. Return its result and its exception."""
@@ -149,8 +156,11 @@ class Attempt(HandlerCall):
     async def _await(self, coroutine: Any) -> None:
         self._result = None
         try:
+            self._check_leases()
             self._result = await coroutine
         except BaseException as error:
+            if asyncio.iscoroutine(coroutine):
+                coroutine.close()  # Python warns about one that has never started.
             self.keep_error(error)
         if self._result is not None or self._error is not None or self._timed_out or self._steps is not None:
             self.keep_variables()
