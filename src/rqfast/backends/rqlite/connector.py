@@ -13,7 +13,6 @@ from typing import Any
 import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
 from aiohttp.connector import Connection
-from aiohttp.helpers import is_ip_address
 from yarl import URL
 
 from ...call_future import cancel_tasks
@@ -107,4 +106,4 @@ async def wait_for_address(nodes: Iterable[str], seconds: float) -> None:
 
 
 def _name_in(url: URL) -> HostName | None:
-    return None if url.raw_host is None or is_ip_address(url.raw_host) else host_name(url.raw_host)
+    return None if url.raw_host is None or aiohttp.helpers.is_ip_address(url.raw_host) else host_name(url.raw_host)

@@ -15,6 +15,7 @@ import orjson
 
 from ...errors import ConfigError, MalformedReply, RqfastError, SchemaError, StatementError, Unavailable
 from ..base import Rows
+from .aiohttp_check import check_aiohttp
 from .cluster import Cluster
 from .connector import Connector
 from .copies import FIRST_PATIENCE, TOO_SLOW, Copies, Patience, Repeatable
@@ -75,6 +76,7 @@ class RqliteClient:
         lane_table: str,
         timeout: float = math.inf,
     ) -> None:
+        check_aiohttp()
         self.cluster = cluster
         self._auth = auth
         self._ssl = ssl

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
 
 import aiohttp
 from aiohttp.connector import Connection
-from aiohttp.http import HttpProcessingError, RawResponseMessage
 from yarl import URL
 
 from .replies import HttpReply
+
+if TYPE_CHECKING:
+    from aiohttp.http import RawResponseMessage
 
 
 def check_encoding(headers: Mapping[str, str]) -> None:
@@ -99,7 +102,7 @@ class Post:
             check_encoding(message.headers)
             while not content.at_eof():
                 self._pieces.append(await content.readany())
-        except HttpProcessingError as error:
+        except aiohttp.http.HttpProcessingError as error:
             raise aiohttp.ClientPayloadError(f"the reply is not valid HTTP: {error.message!r}") from error
         if self.is_piped and message.code != 200:
             # A proxy may have mangled the request. A copy on its own connection gets the true answer.
