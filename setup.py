@@ -1,14 +1,18 @@
 """Build rqfast._core. All other settings are in pyproject.toml."""
 
 import gzip
+import hashlib
 import os
+import shutil
 import sys
 import tarfile
 from glob import glob
+from importlib.metadata import version
 from io import BytesIO
 from pathlib import Path
 
 from setuptools import Extension, setup
+from setuptools.command.build_ext import build_ext
 from setuptools.command.sdist import sdist
 
 # RQFAST_TRACE=1 makes a slow build with line coverage. A change of this variable does not trigger a rebuild, so
@@ -16,6 +20,8 @@ from setuptools.command.sdist import sdist
 TRACE = os.environ.get("RQFAST_TRACE", "") not in ("", "0")
 # RQFAST_SANITIZE=1 builds with the address and undefined-behaviour sanitizers (gcc or clang).
 SANITIZE = os.environ.get("RQFAST_SANITIZE", "") not in ("", "0")
+# RQFAST_BUILDS names a folder that keeps each build of the core. The Makefile sets it.
+BUILDS = os.environ.get("RQFAST_BUILDS", "")
 
 directives = {
     "language_level": 3,
@@ -51,6 +57,35 @@ core = Extension(
 core.cython_directives = directives
 
 
+class KeptBuild(build_ext):
+    """A build that compiles the core only if RQFAST_BUILDS lacks one from the same source, tools and flags."""
+
+    def build_extension(self, extension: Extension) -> None:
+        # Coverage reads src/_core.c, which only a real build writes.
+        if not BUILDS or TRACE:
+            super().build_extension(extension)
+            return
+        built = Path(self.get_ext_fullpath(extension.name))
+        kept = Path(BUILDS, self.fingerprint(extension), built.name)
+        # A new file leaves running programs alone, and no build with other flags can pass for a current one.
+        built.unlink(missing_ok=True)
+        if kept.exists():
+            built.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(kept, built)
+            return
+        Path("src/_core.c").unlink(missing_ok=True)
+        super().build_extension(extension)
+        kept.parent.mkdir(parents=True, exist_ok=True)
+        # Another build may look for this file at any moment, and must not find half of it.
+        os.replace(shutil.copy(built, f"{kept}.{os.getpid()}"), kept)
+
+    def fingerprint(self, extension: Extension) -> str:
+        sources = [(name, Path(name).read_bytes()) for name in [*extension.sources, *extension.depends]]
+        commands = [getattr(self.compiler, name, None) for name in ("compiler_so", "linker_so")]
+        inputs = sources, commands, sys.version, version("Cython"), directives, macros, compile_args, link_args
+        return hashlib.sha256(repr(inputs).encode()).hexdigest()[:16]
+
+
 class ReproducibleSdist(sdist):
     """An sdist that is reproducible if SOURCE_DATE_EPOCH is set, as wheels are. setuptools alone would record the
     owner and the checkout time of each file."""
@@ -75,4 +110,4 @@ def normalise(archive: Path, epoch: int) -> None:
         packed.write(tar.getvalue())
 
 
-setup(ext_modules=[core], cmdclass={"sdist": ReproducibleSdist})
+setup(ext_modules=[core], cmdclass={"build_ext": KeptBuild, "sdist": ReproducibleSdist})
