@@ -7,6 +7,7 @@ import os
 import signal
 import sys
 from collections.abc import Iterator
+from contextlib import nullcontext
 
 import pytest
 
@@ -15,8 +16,13 @@ from tests.support.databases import ClusterDatabase
 from tests.support.devserver import DevServer
 from tests.support.hub import HubProcess
 from tests.support.loops import make_default
-from tests.support.selection import MARKS, RUN_ALL, applies, check_ids, place_of, select_tests
+from tests.support.other_sockets import SYSTEMS
+from tests.support.place import Place
+from tests.support.selection import MARKS, RUN_ALL, applies, check_ids, select_tests
+from tests.support.tiers import TIERS, tiers_of
+from tests.support.time_limit import steady_clock
 from tests.support.views import stop_background_loop
+from tests.support.virtual_time import virtual_time
 
 # Background processes of a script ignore Ctrl-C. The tests of Ctrl-C would wait forever.
 if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
@@ -28,10 +34,12 @@ gc.disable()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    for mark in MARKS:
+    for mark in (*MARKS, *TIERS):
         config.addinivalue_line("markers", mark)
     if loop := os.environ.get("RQFAST_LOOP"):
         make_default(loop)
+    if system := os.environ.get("RQFAST_SOCKETS"):
+        SYSTEMS[system](pytest.MonkeyPatch())
     if sys.platform == "linux" and hasattr(config, "workerinput"):
         # Linux can divide the CPU among sessions (autogroups, see `man 7 sched`), and each rqlited has its own. In one
         # session, all tests that run at once and their child processes would together get as much as one node.
@@ -42,9 +50,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Leave out repetitions (see `selection.py`), unless a test was named on the command line."""
     items[:] = filter(applies, items)
     for item in items:
-        # The dev server replaces a missing rqlited. `make check` leaves out both, so it is the same on each machine.
-        if "dev server" in place_of(item):
-            item.add_marker("slow")
+        for tier in tiers_of(item):
+            item.add_marker(tier)
     if any("::" in argument for argument in config.args):
         return
     if not config.getoption("lf", False):  # --last-failed collects only some parameter sets.
@@ -67,6 +74,17 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     marker = item.get_closest_marker("cluster")
     if marker is not None and find_rqlited() is None:
         pytest.skip(": ".join([*marker.args, NO_SERVER]))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Iterator[None]:
+    """Run a test on the clock that its mark names."""
+    if pyfuncitem.get_closest_marker("virtual_time"):
+        clock = virtual_time(*(value for value in pyfuncitem.funcargs.values() if isinstance(value, Place)))
+    else:
+        clock = steady_clock() if pyfuncitem.get_closest_marker("steady_clock") else nullcontext()
+    with clock:
+        return (yield)
 
 
 @pytest.fixture(scope="module", autouse=True)

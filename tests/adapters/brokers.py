@@ -15,7 +15,7 @@ from tests.support.place import Place
 
 
 def make_broker(place: Place, **options: Any) -> RqfastBroker:
-    return RqfastBroker(place.url, **{"queue": place.queue, "max_poll": 0.05, **options})
+    return RqfastBroker(place.url, **{**place.options, "max_poll": 0.05, **options})
 
 
 @asynccontextmanager

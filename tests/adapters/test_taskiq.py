@@ -31,6 +31,7 @@ from tests.adapters.brokers import is_empty, make_broker, working
 from tests.adapters.taskiq_app import taskiq_worker
 from tests.docs.pages import blocks
 from tests.docs.session import Session
+from tests.support.cluster import wait_until
 from tests.support.place import Place, run, until
 from tests.support.views import Clock
 
@@ -112,16 +113,27 @@ def test_messages_that_are_not_json(place: Place) -> None:
     run(scenario())
 
 
+def outlast_a_lease(place: Place, clock: Clock) -> None:
+    """Let a lease of two seconds pass in steps, and wait for its extension after each."""
+    extended = f"SELECT 1 FROM {place.table('messages')} WHERE lock_expiry>?"
+    for _ in range(2):
+        clock.advance(1.5)
+        wait_until("an extension", lambda: place.sql(extended, clock() + 1))
+
+
 @pytest.mark.slow
 def test_a_task_that_blocks_the_loop_keeps_its_message(place: Place) -> None:
+    clock = place.options["clock"] = Clock()
+
     async def scenario() -> None:
         broker = make_broker(place, visibility=2)
         stolen = []
 
         @broker.task
         async def block() -> None:
-            with rqfast.connect(place.url, queue=place.queue, max_poll=0.05) as queue:
-                stolen.append(queue.claim(wait=3))
+            with rqfast.connect(place.url, **place.options) as queue:
+                outlast_a_lease(place, clock)
+                stolen.append(queue.claim())
 
         async with working(broker):
             await block.kiq()
@@ -264,6 +276,8 @@ def test_a_schedule_replaces_that_with_its_id(place: Place) -> None:
 
 @pytest.mark.slow
 def test_a_receiver_without_startup_is_a_whole_worker(place: Place) -> None:
+    clock = place.options["clock"] = Clock(datetime.now(UTC).timestamp())
+
     async def scenario() -> None:
         broker = make_broker(place, visibility=2).with_result_backend(RqfastResults(place.url, queue=place.queue))
         RqfastSchedules(broker)
@@ -274,11 +288,11 @@ def test_a_receiver_without_startup_is_a_whole_worker(place: Place) -> None:
         @broker.task("slow", schedule=[yearly, once, {"time": datetime(2020, 1, 1)}])
         async def slow() -> None:
             starts.append(1)
-            await asyncio.sleep(3)
+            await asyncio.to_thread(outlast_a_lease, place, clock)
 
         receiver = asyncio.create_task(run_receiver_task(broker))
         try:
-            await (await slow.kiq()).wait_result(timeout=30)
+            (await (await slow.kiq()).wait_result(timeout=100)).raise_for_error()
             assert starts == [1]
             assert [one.next_at % 86400 for one in await broker.queue.schedules()] == [0]
             assert [one.state for one in await broker.queue.find("slow/1")] == ["delayed"]

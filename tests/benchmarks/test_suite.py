@@ -12,7 +12,8 @@ import pytest
 
 import rqfast
 from bench.harness.target import Target
-from tests.support.cluster import Cluster, free_port, make_certificate
+from tests.support.cluster import Cluster, make_certificate
+from tests.support.ports import closed_port
 from tests.support.proxy import ProxiedCluster, contains
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -123,7 +124,9 @@ def test_a_first_queue_that_is_created_during_a_run_stays():
     ],
 )
 def test_wrong_options_are_refused(dev_server, arguments, reason):
-    assert reason in bench("bench/", *(one.format(url=dev_server.url, port=free_port()) for one in arguments), status=4)
+    assert reason in bench(
+        "bench/", *(one.format(url=dev_server.url, port=closed_port()) for one in arguments), status=4
+    )
 
 
 def test_each_file_that_is_named_runs():

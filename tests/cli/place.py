@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import rqfast
+from tests.support.views import long_timeout
 
 
 @dataclass(frozen=True)
@@ -29,4 +30,4 @@ class Place:
 
     def open(self) -> rqfast.Transport[Any]:
         """Open the queue."""
-        return rqfast.connect(self.url, queue=self.name)
+        return rqfast.connect(self.url, queue=self.name, **long_timeout(self.url))

@@ -15,6 +15,7 @@ import pytest
 import rqfast
 from tests.support.cluster import wait_until
 from tests.support.command import COMMAND, Ran, call, environment
+from tests.support.ports import NOWHERE
 from tests.support.storage import filled, small_disk
 
 EVENT = "x" * 10_000
@@ -128,7 +129,7 @@ def test_what_cannot_be_compacted() -> None:
     Path("text.db").write_text("no database" * 100)
     sql("CREATE TABLE own(mark)")
     for url, status, text in (
-        ("http://localhost:1", 2, "-auto-vacuum-int"),
+        (NOWHERE, 2, "-auto-vacuum-int"),
         ("missing.db", 1, "there is no such database"),
         ("text.db", 1, "not a SQLite database"),
         ("q.db", 1, "has no queue"),

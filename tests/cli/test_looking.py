@@ -18,6 +18,7 @@ from tests.cli.place import Place
 from tests.support.cluster import Cluster, wait_until
 from tests.support.command import call
 from tests.support.devserver import DevServer
+from tests.support.ports import refusal
 from tests.support.proxy import Proxy
 
 RED = "\x1b[31mred"
@@ -227,6 +228,7 @@ def test_top_shows_figures_though_the_nodes_do_not_tell_of_themselves() -> None:
             assert "leader" in shown(poller.data, poller.data.at)
 
 
+@pytest.mark.steady_clock
 @pytest.mark.cluster
 def test_top_shows_the_address_and_the_answer_of_each_node() -> None:
     with Cluster(3) as cluster, rqfast.connect(cluster.url, timeout=2) as transport:
@@ -242,7 +244,7 @@ def test_top_shows_the_address_and_the_answer_of_each_node() -> None:
     assert "no answer for " in screen and "unknown" not in screen
     for node in cluster.nodes:
         (line,) = [line for line in screen.partition("\nnode ")[2].splitlines() if node.url in line]
-        assert ("no leader" if node is survivor else "connection refused") in line
+        assert ("no leader" if node is survivor else refusal()) in line
 
 
 def test_a_database_without_queues(folder: Path) -> None:

@@ -13,6 +13,7 @@ from rqfast.cli.common.console import ellipsize_middle
 from tests.cli.place import Place
 from tests.support.command import Terminal, call
 from tests.support.devserver import DevServer
+from tests.support.ports import closed_port, refusal
 
 pytestmark = pytest.mark.skipif(importlib.util.find_spec("pty") is None, reason="needs a pseudo-terminal")
 
@@ -170,11 +171,11 @@ def test_dropping_dead_letters_says_how_many() -> None:
 
 @pytest.mark.slow
 def test_top_waits_for_a_leader_and_goes_on_while_no_node_answers(folder: Path) -> None:
-    with DevServer(folder / "dev.db") as server:
+    with DevServer(folder / "dev.db", closed_port()) as server:
         port, url = server.port, server.url
         rqfast.connect(url).close()
     with Terminal(folder, "top", "--url", url, "--every", "0.2") as terminal:
-        terminal.wait_for(f"{url} (connection refused)")
+        terminal.wait_for(f"{url} ({refusal()})")
         with DevServer(folder / "dev.db", port):
             terminal.wait_for("/s")
         terminal.wait_for("no answer", since=len(terminal.shown))

@@ -6,7 +6,6 @@ import json
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
 import urllib.request
@@ -21,6 +20,7 @@ from tests.cli.place import Place
 from tests.cli.workers import done, pids, runs, wait
 from tests.support.cluster import free_port
 from tests.support.command import COMMAND, SECONDS, call, environment, rqfast_command
+from tests.support.ports import NOWHERE, refusal
 
 # The handler records each message and the process that handled it.
 JOBS = """
@@ -115,11 +115,8 @@ def test_a_burst_cannot_reload() -> None:
 
 @pytest.mark.slow
 def test_a_database_that_is_not_there_is_told_soon(folder: Path) -> None:
-    # The port is closed again, so connections are refused.
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        url = f"http://127.0.0.1:{taken.getsockname()[1]}"
-    with working(folder, "--url", url) as process:
-        told = f"waiting for a leader at {url} (connection refused)"
+    with working(folder, "--url", NOWHERE) as process:
+        told = f"waiting for a leader at {NOWHERE} ({refusal()})"
         wait(folder, "the line", lambda: told in (folder / "work.log").read_text())
         assert process.poll() is None
         status, out = stopped(process, signal.SIGINT)
@@ -266,6 +263,7 @@ def test_a_worker_that_is_none(target: str, told: str, folder: Path, monkeypatch
     assert (ran.status, ran.out) == (2, "") and told in ran.err and ran.err.count("\n") == 1
 
 
+@pytest.mark.slow
 def test_a_queue_that_is_not_there_is_made_only_with_create(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (folder / "jobs.py").write_text(JOBS)
     monkeypatch.delitem(sys.modules, "jobs", raising=False)

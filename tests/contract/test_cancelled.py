@@ -14,6 +14,7 @@ import pytest
 
 import rqfast
 from tests.support.backends import ENGINES
+from tests.support.ports import NOWHERE
 from tests.support.views import Queue, queue_name, run_async
 
 GROUPS = 3
@@ -173,13 +174,11 @@ def test_a_waiting_claim_with_several_acks_that_is_cancelled(aq: Queue, wait: fl
 @pytest.fixture(params=["refuses", "says nothing"])
 def unreachable(request: pytest.FixtureRequest) -> Iterator[str]:
     """The URL of a port that is closed or never answers."""
-    with socket.socket() as server:
-        server.bind(("127.0.0.1", 0))
-        if request.param == "says nothing":
-            server.listen(16)
-        yield f"http://127.0.0.1:{server.getsockname()[1]}"
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        yield NOWHERE if request.param == "refuses" else f"http://127.0.0.1:{server.getsockname()[1]}"
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize("how", ["connect_async", "first call", "entered"])
 @pytest.mark.parametrize("after", [0.0, 0.3])
 def test_opening_that_is_cancelled_ends_at_once(unreachable: str, how: str, after: float) -> None:

@@ -76,6 +76,7 @@ def test_of_the_same_ids_in_many_groups_the_first_wins(q: Queue) -> None:
     assert sorted(lease.group_id for lease in leases) == sorted(f"a{n}" for n in range(100))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("priorities", [1, 3])
 @pytest.mark.parametrize("way", ["many", "import", "soon"])
 def test_the_first_wins_although_its_group_waits_for_a_later_request(q: Queue, way: str, priorities: int) -> None:

@@ -105,6 +105,7 @@ def replayed_from_its_own_period(queue, margin):
 
 
 # A test cannot move the boot clock of Windows.
+@pytest.mark.slow
 @pytest.mark.parametrize("system", [NO_BOOT_ID] if sys.platform == "win32" else [THIS_SYSTEM, NO_BOOT_ID])
 @pytest.mark.parametrize("past", ["new", "used", "idle without an anchor", "rebooted"])
 def test_a_pause_at_any_point_of_connecting_does_not_shift_the_clock(tmp_path, system, past):

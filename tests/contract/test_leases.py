@@ -297,6 +297,7 @@ def test_any_visibility_holds(q: Queue, clock: Clock, visibility: float) -> None
     assert view.claim("w") is not None
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize("visibility", [1e-9, 1e-6, 1e-4, 1e-3])
 def test_a_claim_returns_however_soon_its_lease_ends(q: Queue, visibility: float) -> None:
     """The lease may have ended already. Over a network, the claim may return None."""

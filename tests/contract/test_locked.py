@@ -39,6 +39,7 @@ async def answers(calls: dict[str, asyncio.Future[Any]]) -> dict[str, Any]:
     return dict(zip(calls, said, strict=True))
 
 
+@pytest.mark.steady_clock
 def test_a_lock_held_for_longer_than_calls_wait(tmp_path: Path) -> None:
     path = tmp_path / "queue.db"
 
@@ -63,6 +64,7 @@ def test_a_lock_held_for_longer_than_calls_wait(tmp_path: Path) -> None:
     check_told(path, asyncio.run(script()))
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize("released", ["before", "after"])
 def test_closing_while_a_lock_is_held(tmp_path: Path, released: str) -> None:
     """The lock ends before or after the waiting transaction times out."""
@@ -112,6 +114,7 @@ def test_the_loop_ends_while_a_lock_is_held(tmp_path: Path) -> None:
     check_told(path, asyncio.run(script()))
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize("colour", COLOURS)
 def test_a_claim_that_acknowledged_and_then_meets_a_lock(tmp_path: Path, colour: str) -> None:
     """Its `ack=` was applied, so the claim returns None, not an error."""

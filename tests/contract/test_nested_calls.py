@@ -89,6 +89,7 @@ class Ledger:
         assert len(set(self.published.values())) == len(self.published)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outer", ["publish", "publish_soon", "publish_many", "claim", "read"])
 def test_a_nested_call_at_any_line(queue: Any, outer: str) -> None:
     ledger = Ledger(queue)

@@ -11,6 +11,7 @@ import pytest
 
 import rqfast
 from rqfast import Closed, ConfigError, Lease, LeaseLost, RqfastError, SchemaError, Unavailable
+from tests.support.ports import NOWHERE
 from tests.support.views import Address, Queue, View, open_address, run_async
 
 COLOURS = ["sync", "async"]
@@ -184,7 +185,7 @@ def test_the_url_may_stand_in_the_environment(q: Queue, monkeypatch: pytest.Monk
     monkeypatch.setenv("RQFAST_URL", q.url)
     with open_address(Address(None, q.options, q.colour)) as view:  # type: ignore[arg-type]
         used(view)
-    monkeypatch.setenv("RQFAST_URL", "http://127.0.0.1:1")
+    monkeypatch.setenv("RQFAST_URL", NOWHERE)
     with open_address(q.address) as view:
         used(view)
 
@@ -248,11 +249,16 @@ def test_in_memory_each_call_is_a_queue_of_its_own(colour: str, url: str) -> Non
         used(two)
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize("colour", COLOURS)
 def test_a_node_that_is_not_there_is_unavailable(colour: str) -> None:
     with pytest.raises(Unavailable) as caught:
         open_address(
-            Address("http://user:secret@127.0.0.1:1", {"timeout": 1, "connect_retries": 1, "retry_delay": 0.1}, colour)
+            Address(
+                NOWHERE.replace("//", "//user:secret@"),
+                {"timeout": 1, "connect_retries": 1, "retry_delay": 0.1},
+                colour,
+            )
         ).claim("w")
     assert "secret" not in str(caught.value)
     assert isinstance(caught.value, ConnectionError)
@@ -284,9 +290,9 @@ def test_the_sync_class_opens_at_once(q: Queue) -> None:
     else:
         made = [
             rqfast.RqliteTransport(q.url, **q.options),
-            rqfast.RqliteTransport(q.url, 10.0, None, **q.options),
+            rqfast.RqliteTransport(q.url, 10.0, None, queue=q.queue),
             rqfast.RqliteTransport.from_url(q.url, **q.options),
-            rqfast.RqliteTransport.from_url(q.url, timeout=5, connect_retries=1, retry_delay=0.1, **q.options),
+            rqfast.RqliteTransport.from_url(q.url, timeout=50, connect_retries=500, retry_delay=0.1, queue=q.queue),
         ]
     for transport in made:
         with transport as view:
@@ -322,7 +328,7 @@ def test_the_async_class_opens_when_entered_or_at_its_first_call(q: Queue) -> No
         if q.engine != "embedded":
             async with rqfast.AsyncRqliteTransport.from_url(q.url, **q.options) as entered:
                 await use(entered)
-            awaited = await rqfast.AsyncRqliteTransport.from_url(q.url, timeout=5, connect_retries=1, **q.options)
+            awaited = await rqfast.AsyncRqliteTransport.from_url(q.url, timeout=50, connect_retries=50, queue=q.queue)
             await use(awaited)
             await awaited.close()
 
@@ -332,7 +338,7 @@ def test_the_async_class_opens_when_entered_or_at_its_first_call(q: Queue) -> No
 @pytest.mark.parametrize("kind", ["RqliteTransport", "AsyncRqliteTransport"])
 def test_a_client_where_the_url_belongs_is_refused(kind: str) -> None:
     with pytest.raises((TypeError, ConfigError), match="from_url"):
-        getattr(rqfast, kind)(object(), "http://127.0.0.1:4001")
+        getattr(rqfast, kind)(object(), NOWHERE)
 
 
 @pytest.mark.not_on("sync", reason="a call has ended when it returns")

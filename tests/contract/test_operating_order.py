@@ -109,7 +109,6 @@ def test_settlements_and_operating_calls_of_a_group(run: Callable[[Script], None
 
 
 def test_many_at_once_among_much_else(q: Queue, run: Callable[[Script], None]) -> None:
-    q.wait_patiently()  # The last call waits for the requests of all others.
 
     async def script(t: Any) -> None:
         calls: list[Any] = []

@@ -67,6 +67,7 @@ def history(seed, padding):
     return seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_an_index_changes_no_result(seed):
     plain = history(seed, 0)

@@ -53,7 +53,6 @@ def written(q: Queue, own: str) -> list[int]:
 
 @pytest.mark.slow
 def test_calls_with_statements_share_commits(q: Queue, own: str) -> None:
-    q.wait_patiently()
     q.open()
     before = q.entries()
     seqs = at_once(q, [publishing_slowly(own, n) for n in range(CALLS)])

@@ -1,4 +1,4 @@
-"""A normal run has the tests that the guarantees name, and obeys its marks. `make check` covers each folder."""
+"""A normal run has the tests that the guarantees name, and obeys its marks. The quick tier covers each folder."""
 
 import os
 import re
@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.tiers import ALSO_QUICK, WHEEL, matcher
+
 ROOT = Path(__file__).parents[2]
 PROOFS = (ROOT / "docs" / "proofs.md").read_text(encoding="utf-8")
 TEST_NAME = re.compile(r"`(\w+/\w+\.py::\w+)`")
-MAKEFILE = (ROOT / "Makefile").read_text(encoding="utf-8")
-# The folders of which `make check` runs nothing, with the reason.
-NOT_IN_CHECK = {
+# The folders of which `make test` runs nothing, with the reason.
+NOT_QUICK = {
     "fuzz": "its tests search through many random inputs",
     "simulation": "each test starts a process that plays minutes or hours",
     "typing": "each test starts a type checker",
@@ -29,12 +30,12 @@ def test_sample(backend, mode, fault): ...
 """
 
 
-def collect(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    """List the tests of a normal run with rqlited. None of them runs, so any program can stand for the server."""
+def collect(folder: Path, *arguments: str, rqlited: str = sys.executable) -> subprocess.CompletedProcess[str]:
+    """List the tests of a normal run. None of them runs, so any program can stand for the server."""
     path = os.pathsep.join([str(ROOT), *filter(None, [os.environ.get("PYTHONPATH")])])
     return subprocess.run(
         [sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider", *arguments],
-        env=os.environ | {"RQFAST_ALL_TESTS": "", "RQFAST_RQLITED": sys.executable, "PYTHONPATH": path},
+        env=os.environ | {"RQFAST_ALL_TESTS": "", "RQFAST_RQLITED": rqlited, "PYTHONPATH": path},
         cwd=folder,
         capture_output=True,
         encoding="utf-8",
@@ -57,12 +58,34 @@ def test_each_rule_runs_on_a_real_node() -> None:
     assert named - {line.partition("[")[0] for line in done.stdout.splitlines()} == set()
 
 
-def test_make_check_has_tests_of_each_folder() -> None:
-    (marks,) = re.findall(r"^check:.*\n\t.* -m pytest -m '(.*?)'", MAKEFILE, re.MULTILINE)
-    done = collect(ROOT, "-m", marks)
+@pytest.mark.slow
+def test_the_quick_tier_covers_each_folder_and_each_guarantee_without_rqlited() -> None:
+    done = collect(ROOT, "-m", "quick and not cluster", rqlited="no-such-program")
     assert done.returncode == 0, done.stdout + done.stderr
     folders = {path.parent.name for path in ROOT.glob("tests/*/test_*.py")}
-    assert folders - set(re.findall(r"^tests/(\w+)/.*::", done.stdout, re.MULTILINE)) == set(NOT_IN_CHECK)
+    assert folders - set(re.findall(r"^tests/(\w+)/.*::", done.stdout, re.MULTILINE)) == set(NOT_QUICK)
+    quick = set(re.findall(r"^tests/(.*?::\w+)", done.stdout, re.MULTILINE))
+    rows = [row for row in PROOFS.split("\n## ")[1].splitlines() if "::" in row]
+    assert len(rows) >= 56 and [row for row in rows if quick.isdisjoint(TEST_NAME.findall(row))] == []
+    assert [pattern for pattern in ALSO_QUICK if not any(map(matcher(pattern), done.stdout.splitlines()))] == []
+
+
+@pytest.mark.slow
+def test_the_quick_tier_has_the_rules_of_order_on_a_real_node() -> None:
+    module = "tests/contract/test_order.py"
+    on_node = re.findall(r"::(\w+)\[one node", collect(ROOT, "-m", "quick", module).stdout)
+    assert set(on_node) == set(re.findall(r"^def (test_\w+)", (ROOT / module).read_text("utf-8"), re.MULTILINE))
+
+
+def test_each_module_that_a_wheel_runs_exists() -> None:
+    modules = [*ROOT.glob("tests/unit/*.py"), *ROOT.glob("tests/contract/*.py")]
+    assert [pattern for pattern in WHEEL if not any(module.match(pattern) for module in modules)] == []
+
+
+def test_nothing_imports_from_a_test_module_or_a_conftest() -> None:
+    wrong = re.compile(r"^\s*(from|import) [\w., ]*\b(test_\w+|conftest)\b", re.MULTILINE)
+    files = [*ROOT.glob("tests/**/*.py"), *ROOT.glob("bench/**/*.py")]
+    assert files and [path for path in files if wrong.search(path.read_text("utf-8"))] == []
 
 
 @pytest.mark.slow

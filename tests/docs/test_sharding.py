@@ -130,6 +130,7 @@ def traffic(site: Site, producers: list[SimpleNamespace], customers: list[str]) 
             thread.result()
 
 
+@pytest.mark.slow
 def test_adding_a_cluster_keeps_each_group_in_order(site: Site) -> None:
     before, during, after = site.variables("ab"), site.variables("abc", joining="c"), site.variables("abc")
     old, new, other, final = map(site.producer, (before, during, during, after))

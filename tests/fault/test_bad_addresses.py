@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import logging
 import socket
+import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -14,7 +15,8 @@ import pytest
 from tests.fault.calls import GROUP, rows, take
 from tests.fault.queues import FaultyQueue
 from tests.security.strangers import Answer, Stranger, refuses
-from tests.support.cluster import free_port, wait_until
+from tests.support.cluster import wait_until
+from tests.support.ports import Port, closed_port
 from tests.support.proxy import Proxy
 from tests.support.views import View
 
@@ -22,13 +24,13 @@ from tests.support.views import View
 @contextmanager
 def refusing() -> Iterator[int]:
     """A port where nobody listens."""
-    yield free_port()
+    yield closed_port()
 
 
 @contextmanager
 def swallowing() -> Iterator[int]:
     """A port that answers no packet."""
-    with Proxy("127.0.0.1", free_port()) as proxy:
+    with Proxy("127.0.0.1", closed_port()) as proxy:
         proxy.vanish()
         yield proxy.port
 
@@ -134,6 +136,7 @@ def test_a_leader_that_only_its_followers_reach(
     assert rows(q) == []
 
 
+@pytest.mark.skipif(sys.platform == "darwin", reason="needs a second loopback address")
 def test_a_name_that_leads_to_another_address_now(one: FaultyQueue, monkeypatch: pytest.MonkeyPatch) -> None:
     """A pod moved. Its name was updated after the first connection was refused."""
     resolve = socket.getaddrinfo
@@ -147,5 +150,6 @@ def test_a_name_that_leads_to_another_address_now(one: FaultyQueue, monkeypatch:
 
     monkeypatch.setattr(socket, "getaddrinfo", moved)
     one.url = f"http://node.test:{one.proxy.port}"
-    works(one.open(connect_retries=5, discover=False), "at the new address")
+    with closing(Port("127.0.0.2", one.proxy.port)):
+        works(one.open(connect_retries=5, discover=False), "at the new address")
     assert len(asked) > 1

@@ -81,6 +81,7 @@ def anything(exchange: Exchange) -> bool:
 # -- nothing was applied -----------------------------------------------------------------------------------
 
 
+@pytest.mark.steady_clock
 def test_a_request_that_goes_on_for_another_caller(one: FaultyQueue, pool: ThreadPoolExecutor) -> None:
     """Two queued publishes share a request. One times out before the other."""
     q = one
@@ -99,6 +100,7 @@ def test_a_request_that_goes_on_for_another_caller(one: FaultyQueue, pool: Threa
     check_told(q, answers)
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize("found", [True, False], ids=["found", "not found"])
 def test_the_leader_is_looked_for_when_the_time_ends(one: FaultyQueue, pool: ThreadPoolExecutor, found: bool) -> None:
     view = one.open(timeout=1)
@@ -119,12 +121,13 @@ def test_the_leader_is_looked_for_when_the_time_ends(one: FaultyQueue, pool: Thr
 # -- calls of many messages --------------------------------------------------------------------------------
 
 
+@pytest.mark.steady_clock
 def test_publish_many_of_which_one_half_waits_and_the_other_is_in_flight(one: FaultyQueue) -> None:
     """The waiting half queues behind a call with more time."""
 
     async def script() -> Any:
         # Expires before an unanswered request is resent.
-        async with rqfast.connect_async(one.url, timeout=1.5, max_batch=2, **one.options) as transport:
+        async with rqfast.connect_async(one.url, timeout=1.5, max_batch=2, queue=one.queue) as transport:
             await transport.publish("y", "before")
             proxy = await asyncio.to_thread(lambda: one.proxy)
             blocked = proxy.delay(match=contains("blocker"), reply=True)
@@ -160,6 +163,7 @@ SETTLE: dict[str, Callable[[View, list[Any]], Any]] = {
 }
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize(
     ("settle", "in_line_first", "answered"),
     [
@@ -286,6 +290,7 @@ def acking(q: FaultyQueue, view: View, pool: ThreadPoolExecutor, wait: float) ->
     return claim
 
 
+@pytest.mark.steady_clock
 def test_a_claim_that_acknowledged_is_not_told_that_nothing_was_applied(
     coloured: FaultyQueue, pool: ThreadPoolExecutor
 ) -> None:
@@ -298,6 +303,7 @@ def test_a_claim_that_acknowledged_is_not_told_that_nothing_was_applied(
     assert rows(q) == []
 
 
+@pytest.mark.steady_clock
 def test_closing_under_a_claim_that_acknowledged(coloured: FaultyQueue, pool: ThreadPoolExecutor) -> None:
     q = coloured
     view = q.open(timeout=1)

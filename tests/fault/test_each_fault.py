@@ -19,11 +19,12 @@ from tests.fault.calls import CALLS, GROUP, Call, empty, rows, take
 from tests.fault.queues import FaultyQueue
 from tests.fault.recorded import Crew
 from tests.support.cluster import wait_until
+from tests.support.ports import NOWHERE
 from tests.support.proxy import Fault, Match, Proxy, Rule, contains, is_write
 from tests.support.views import QueueUnderTest, View, queue_name
 
 PATIENCE = 30.0  # timeout for calls on a busy machine
-NOWHERE = [("Location", "http://127.0.0.1:9/db/execute?transaction")]
+REDIRECT = [("Location", f"{NOWHERE}/db/execute?transaction")]
 
 FAULTS: dict[str, Callable[[Proxy, Match], Rule]] = {
     "cut before it is delivered": lambda proxy, match: proxy.cut_before(match),
@@ -36,7 +37,7 @@ FAULTS: dict[str, Callable[[Proxy, Match], Rule]] = {
     "500": lambda proxy, match: proxy.answer(500, b"something never heard of", match),
     "500 of what was applied": lambda proxy, match: proxy.answer(500, b"never heard of", match, delivered=True),
     "503": lambda proxy, match: proxy.answer(503, b"leader not found", match),
-    "301 to where nobody is": lambda proxy, match: proxy.answer(301, b"", match, headers=NOWHERE),
+    "301 to where nobody is": lambda proxy, match: proxy.answer(301, b"", match, headers=REDIRECT),
     "301 to itself": lambda proxy, match: proxy.answer(301, b"", match, headers=[("Location", proxy.url)]),
     "garbage": lambda proxy, match: proxy.answer(200, b"garbage", match),
     "garbage of what was applied": lambda proxy, match: proxy.answer(200, b'{"results":[{', match, delivered=True),
@@ -157,6 +158,7 @@ AGAIN: dict[str, Callable[[QueueUnderTest, View, Fails, View], None]] = {
 }
 
 
+@pytest.mark.steady_clock
 def test_again_after_an_outcome_that_could_not_be_told(any_q: FaultyQueue) -> None:
     """The call fails only after its timeout. Repeating it leaves one effect."""
 

@@ -13,6 +13,7 @@ import pytest
 import rqfast
 from tests.fault.calls import EACH, GROUP, Call, check_once, empty, own_rows, publish_again, rows, take
 from tests.fault.queues import FaultyQueue
+from tests.support.ports import NOWHERE
 from tests.support.proxy import Exchange, Proxy, Rule, contains, is_write
 from tests.support.time_limit import within
 from tests.support.views import View
@@ -143,7 +144,7 @@ def test_a_redirect(q: FaultyQueue, where: str) -> None:
     proxy = q.proxy
     location = {
         "the same node": f"{proxy.url}/db/execute?transaction",
-        "nobody": "http://127.0.0.1:9/db/execute?transaction",
+        "nobody": f"{NOWHERE}/db/execute?transaction",
         "garbage": "::not a URL::",
         "nowhere": "",
     }[where]
@@ -211,6 +212,7 @@ def test_unknown_only_after_the_time_out_and_usable_afterwards(
     view.ack(lease)
 
 
+@pytest.mark.steady_clock
 def test_a_copy_that_was_given_up_lands_never(q: FaultyQueue) -> None:
     """After `OutcomeUnknown` and a later call for its group, the copy must not be applied."""
     view = q.open(timeout=1.5)
@@ -253,6 +255,7 @@ def test_unavailable_where_no_node_listens_and_usable_afterwards(q: FaultyQueue,
     call.check(q, view, state, call.make(view, state))
 
 
+@pytest.mark.steady_clock
 def test_unavailable_where_no_node_has_a_leader(q: FaultyQueue) -> None:
     view = q.open(timeout=1.5)
     view.publish(GROUP, "first")
@@ -265,6 +268,7 @@ def test_unavailable_where_no_node_has_a_leader(q: FaultyQueue) -> None:
     assert rows(q, "event") == [('"first"',), ('"third"',)]
 
 
+@pytest.mark.steady_clock
 def test_publish_many_stopped_half_way_says_what_is_in(one: FaultyQueue) -> None:
     view = one.open(timeout=1.5, max_batch=10)
     one.proxy.cut_after(contains("item 25"), count=None)
@@ -278,6 +282,7 @@ def test_publish_many_stopped_half_way_says_what_is_in(one: FaultyQueue) -> None
     assert error.index <= len(found) <= error.index + error.unknown
 
 
+@pytest.mark.steady_clock
 def test_a_purge_that_cannot_go_on_says_how_far_it_came(one: FaultyQueue) -> None:
     view = one.open(timeout=1.5)
     view.publish_many((GROUP, n) for n in range(5000))
@@ -297,6 +302,7 @@ def fill_history(view) -> dict:
     return {"since": datetime(2000, 1, 1, tzinfo=UTC), "until": datetime(2100, 1, 1, tzinfo=UTC)}
 
 
+@pytest.mark.steady_clock
 def test_a_replay_that_cannot_go_on_says_how_far_it_came(one: FaultyQueue) -> None:
     period = fill_history(one.open())
     view = one.open(timeout=1.5)

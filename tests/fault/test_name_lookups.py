@@ -12,15 +12,15 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 
 import rqfast
-from tests.support.cluster import Cluster
+from tests.support.backends import ENGINES
+from tests.support.ports import Port
 from tests.support.proxy import Proxy
 from tests.support.views import queue_name
-
-pytestmark = pytest.mark.cluster
 
 
 class NameServer:
@@ -50,10 +50,10 @@ def dns(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
     server.answers.set()
 
 
-@pytest.fixture
-def proxy(one_node: Cluster, dns: NameServer) -> Iterator[Proxy]:
+@pytest.fixture(params=["dev server", pytest.param("one node", marks=pytest.mark.cluster)])
+def proxy(request: pytest.FixtureRequest, dns: NameServer) -> Iterator[Proxy]:
     """A node that advertises the name."""
-    port = one_node.nodes[0].http_port
+    port = urlsplit(ENGINES[request.param](request).url).port
     with Proxy("127.0.0.1", port) as proxy:
         proxy.addresses = {f"127.0.0.1:{port}": f"{dns.host}:{proxy.port}"}
         yield proxy
@@ -110,6 +110,7 @@ def test_a_slow_first_lookup_is_awaited(
         assert queue.publish("g", 1) == 1
 
 
+@pytest.mark.steady_clock
 def test_an_unknown_name_is_reported(url: str, dns: NameServer) -> None:
     dns.ip = None
     with pytest.raises(rqfast.Unavailable, match="the name server is down"):
@@ -121,11 +122,8 @@ def test_an_unknown_name_is_reported(url: str, dns: NameServer) -> None:
 def test_a_node_is_found_although_another_server_answers_at_its_old_address(
     url: str, proxy: Proxy, dns: NameServer, discover: bool
 ) -> None:
-    class Moved(Proxy):
-        def _bind(self, port: int) -> socket.socket:
-            return socket.create_server(("127.0.0.2", proxy.port))
-
-    with Moved(*proxy.upstream) as moved, rqfast.connect(url, queue=queue_name(), discover=discover) as queue:
+    moved = Proxy(*proxy.upstream, on=Port("127.0.0.2", proxy.port))
+    with moved, rqfast.connect(url, queue=queue_name(), discover=discover) as queue:
         moved.addresses = proxy.addresses
         proxy.answer(404, match=lambda _: True, count=None)
         dns.ip = "127.0.0.2"

@@ -17,6 +17,7 @@ from tests.fault.queues import FaultyQueue, repair
 from tests.fault.recorded import Crew
 from tests.support.cluster import Cluster, Node, free_port, wait_until
 from tests.support.databases import ClusterDatabase
+from tests.support.ports import closed_port
 from tests.support.time_limit import within
 from tests.support.views import QueueUnderTest, open_address, queue_name
 
@@ -254,7 +255,9 @@ def test_addresses_given_are_out_of_date(direct: QueueUnderTest, mortal_nodes: C
     """The list names a moved node, a dead one and one that never existed. Each of the others leads once."""
     moved, dead, right = mortal_nodes.nodes
     old = move(moved)
-    direct.url = f"{old},127.0.0.1:{free_port()},{dead.url.removeprefix('http://')},{right.url.removeprefix('http://')}"
+    direct.url = (
+        f"{old},127.0.0.1:{closed_port()},{dead.url.removeprefix('http://')},{right.url.removeprefix('http://')}"
+    )
     dead.kill()
     mortal_nodes.wait_leader()
     crew.start(lambda: direct.open(timeout=30))
@@ -320,7 +323,7 @@ def test_followers_move_before_their_leader(
 
 def test_no_address_given_is_right(direct: QueueUnderTest, mortal_nodes: Cluster) -> None:
     """`Unavailable` is raised soon and lists the nodes tried."""
-    url = f"http://127.0.0.1:{free_port()},127.0.0.1:{free_port()}"
+    url = f"http://127.0.0.1:{closed_port()},127.0.0.1:{closed_port()}"
     with within(10), pytest.raises(rqfast.Unavailable, match=r"Nodes tried: http://127\.0\.0\.1"):
         open_address(direct.address._replace(url=url), timeout=1, connect_retries=2, retry_delay=0.1)
     view = direct.open()

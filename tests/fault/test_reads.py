@@ -40,6 +40,7 @@ def test_closing_ends_the_reads_of_other_threads(q: FaultyQueue) -> None:
     assert [type(error) for error in told] == [rqfast.Closed]
 
 
+@pytest.mark.steady_clock
 def test_what_was_applied_is_never_said_not_to_be(q: FaultyQueue) -> None:
     view = q.open(timeout=2)
     view.publish("other", 1)
@@ -53,6 +54,7 @@ def test_what_was_applied_is_never_said_not_to_be(q: FaultyQueue) -> None:
     assert [event for group, event in rows(q, "group_id, event") if group == GROUP] == ['"new"']
 
 
+@pytest.mark.steady_clock
 def test_what_comes_with_the_reply_needs_no_read(q: FaultyQueue) -> None:
     view = q.open(timeout=2)
     rule = q.proxy.delay(match=is_read, count=None)
@@ -105,6 +107,7 @@ def test_a_slow_read_is_sent_once_to_nodes_that_forward(three_nodes_q: FaultyQue
     assert sum(len(proxy.seen(is_stats)) for proxy in proxies) == 1
 
 
+@pytest.mark.steady_clock
 def test_a_read_that_is_too_slow_is_not_called_an_outage(one: FaultyQueue) -> None:
     view = one.open(timeout=3)
     one.proxy.delay(match=is_stats, count=None)
@@ -112,6 +115,7 @@ def test_a_read_that_is_too_slow_is_not_called_an_outage(one: FaultyQueue) -> No
         view.stats()
 
 
+@pytest.mark.steady_clock
 def test_a_slow_read_whose_node_is_gone_is_called_an_outage(one: FaultyQueue) -> None:
     view = one.open(timeout=3)
     one.proxy.delay(match=is_read, count=None)
@@ -119,8 +123,9 @@ def test_a_slow_read_whose_node_is_gone_is_called_an_outage(one: FaultyQueue) ->
         view.stats()
 
 
+@pytest.mark.steady_clock
 def test_the_lost_reply_of_a_read_that_may_be_slow_is_asked_for_again(one: FaultyQueue) -> None:
-    view = one.open()
+    view = one.open(timeout=10)
     one.proxy.stall(is_stats)
     assert view.stats().messages == 0
 

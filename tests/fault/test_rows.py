@@ -76,6 +76,7 @@ def test_a_call_is_one_request(q: FaultyQueue, call: Call) -> None:
     answers_at_once(q, q.proxy, call)
 
 
+@pytest.mark.slow
 def test_the_calls_are_one_request_each_and_make_every_statement_that_has_rows(
     dev: tuple[QueueUnderTest, Proxy],
 ) -> None:
@@ -136,6 +137,7 @@ def test_rows_that_a_server_keeps_are_read_again(
     answers_without_rows(one, one.proxy, call, which)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("which", [pytest.param(KEPT[name], id=name) for name in KEPT])
 @each_call
 def test_rows_that_the_dev_server_keeps_are_read_again(

@@ -15,6 +15,7 @@ from rqfast.verify.report import OK
 from rqfast.verify.run import verify
 from tests.fault.queues import repair
 from tests.support.cluster import Cluster, Node
+from tests.support.ports import NOWHERE, closed_port
 from tests.support.proxy import Proxy, contains
 from tests.support.views import queue_name
 
@@ -77,6 +78,7 @@ def test_a_new_client_uses_the_cluster_that_most_addresses_belong_to(
     assert warnings and all(text.startswith(stray.url) for text in warnings), caplog.text
 
 
+@pytest.mark.steady_clock
 def test_without_a_majority_nothing_is_created(real: Cluster, stray: Node) -> None:
     queue, before = queue_name(), tables(stray)
     with pytest.raises(rqfast.Unavailable, match="no database has most of the 2 addresses") as caught:
@@ -89,16 +91,19 @@ def test_without_a_majority_nothing_is_created(real: Cluster, stray: Node) -> No
 def test_addresses_that_do_not_answer_do_not_count(real: Cluster, stray: Node) -> None:
     """A client works if only one of its three addresses can be reached."""
     queue = queue_name()
-    with rqfast.connect("http://127.0.0.1:1,127.0.0.1:2," + real.urls[0][len("http://") :], queue=queue) as transport:
+    with rqfast.connect(
+        f"{NOWHERE},127.0.0.1:{closed_port()}," + real.urls[0][len("http://") :], queue=queue
+    ) as transport:
         transport.publish("g", 1)
     assert events(real, queue) == ["1"]
 
 
+@pytest.mark.steady_clock
 def test_a_stray_node_that_answers_alone_is_not_used(stray: Node) -> None:
     """The nodes of the real cluster are down, so the stray node is the only one that answers."""
     before = tables(stray)
     with pytest.raises(rqfast.Unavailable, match="no database has most of the 3 addresses"):
-        rqfast.connect(f"http://127.0.0.1:1,127.0.0.1:2,{stray.url[len('http://') :]}", connect_retries=2)
+        rqfast.connect(f"{NOWHERE},127.0.0.1:{closed_port()},{stray.url[len('http://') :]}", connect_retries=2)
     assert tables(stray) == before
 
 
@@ -137,6 +142,7 @@ def test_a_leader_restarts_empty_at_its_address() -> None:
             cluster.nodes.append(leader)
 
 
+@pytest.mark.steady_clock
 def test_an_open_client_does_not_use_the_database_that_replaced_its_own() -> None:
     queue = queue_name()
     with Cluster(1) as cluster, rqfast.connect(cluster.url, queue=queue, timeout=1) as transport:

@@ -67,6 +67,7 @@ def identities(request: pytest.FixtureRequest, far: Cluster, near: Cluster) -> N
             cluster.execute("UPDATE rqfast_database SET id='restored'")
 
 
+@pytest.mark.steady_clock
 @pytest.mark.usefixtures("identities")
 def test_calls_stay_with_the_named_database(far: Cluster, other: Proxy) -> None:
     name = queue_name()

@@ -32,13 +32,14 @@ def test_a_request_that_overtakes_is_refused_and_sent_again(any_q, resume):
     assert events(any_q) == ["row one", "row two"]
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize("ending", ["given up", "rolled back"])
 def test_a_late_copy_does_not_follow_another_request_of_the_same_lane(any_q, ending):
     proxy = any_q.proxy
     first, second = proxy.delay(match=contains("row one"), count=None), proxy.hold_request(contains("row two"))
 
     async def script():
-        async with rqfast.connect_async(any_q.url, timeout=3, max_batch=1, **any_q.options) as queue:
+        async with rqfast.connect_async(any_q.url, timeout=3, max_batch=1, queue=any_q.queue) as queue:
             failing = queue.publish("g", "row one", with_statements=[("INSERT INTO no_such_table VALUES(1)",)])
             following = queue.publish("g", "row two")
             await asyncio.to_thread(second.wait)

@@ -133,6 +133,7 @@ def test_tables_of_a_newer_version_are_refused_before_anything_is_written(file: 
         assert db.execute("SELECT count(*) FROM sqlite_master").fetchone() == before
 
 
+@pytest.mark.slow
 def test_checking_does_not_upgrade_but_the_command_for_it_does(file: Path) -> None:
     assert call("verify", "--url", str(file), "-q", "orders").status == 0
     assert version(file) == 1

@@ -83,6 +83,7 @@ def versions(file: str) -> set[Version]:
     return {Version(*row[1:]) for row in sql(file, "SELECT * FROM rqfast_schema")}
 
 
+@pytest.mark.slow
 def test_an_upgrade_reaches_the_current_version_and_keeps_the_state_of_revision_1(file: str, version: Version) -> None:
     reads = [
         f"SELECT * FROM rqfast_{REVISED}_day_offset",
@@ -133,6 +134,7 @@ def test_a_server_is_checked_opened_and_drained(file: str, version: Version) -> 
         assert call("verify", "--url", cluster.url).ok
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["verify", "verify --repair", "schema check", "schema check -q orders"])
 def test_sound_tables_pass_the_checks_and_stay_as_they_are(file: str, command: str) -> None:
     before = dump(file)
@@ -152,6 +154,7 @@ def test_damage_is_repaired_without_an_upgrade(file: str) -> None:
     assert sorted(dump(file)) == sorted(before)
 
 
+@pytest.mark.slow
 def test_counting_messages_leaves_the_version_and_gives_the_same_figures(file: str, version: Version) -> None:
     def counted() -> list[dict[str, Any]]:
         found = call("queues", "--url", file, "--json").ok.json + call("stats", "--url", file, "--json").ok.json

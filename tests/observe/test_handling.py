@@ -154,6 +154,7 @@ def test_what_fails_says_so(embedded: Place) -> None:
     assert not [line for line in around.lines if line.startswith("raised")]
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 def test_a_lease_that_is_lost_and_a_worker_that_stops(embedded: Place) -> None:
     around = Around()

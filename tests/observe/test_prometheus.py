@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 import sqlite3
 import threading
 import time
@@ -20,6 +19,7 @@ from rqfast import Ack, ConfigError, Context, Dead, Drop, Outcome, Retry, RetryA
 from rqfast.observe import handling
 from rqfast.testing import TestWorker
 from tests.support.place import SECONDS, Place, run, serving, until
+from tests.support.ports import NOWHERE
 
 client = pytest.importorskip(
     "prometheus_client", reason="prometheus-client is not installed: pip install '.[prometheus]'"
@@ -91,6 +91,7 @@ def test_two_objects_with_one_registry_share_their_counts(registry: Any) -> None
     assert value(registry, "rqfast_published_total", call="publish") is None, "the counts went with the first one"
 
 
+@pytest.mark.virtual_time
 def test_leases(registry: Any, embedded: Place) -> None:
     worker = embedded.worker(hooks=[Metrics(registry)], visibility=0.5)
 
@@ -201,6 +202,7 @@ def test_a_scrape_makes_no_queue_and_does_not_fail(
     collector.close()
 
 
+@pytest.mark.steady_clock
 def test_a_scrape_does_not_wait_for_a_database_that_does_not_answer(registry: Any, embedded: Place) -> None:
     stalls, goes, has_ended = threading.Event(), threading.Event(), threading.Event()
     with rqfast.connect(embedded.url, queue=embedded.queue) as queue:
@@ -229,6 +231,7 @@ def test_a_scrape_does_not_wait_for_a_database_that_does_not_answer(registry: An
         collector.close()
 
 
+@pytest.mark.steady_clock
 def test_a_queue_that_always_answers_late_is_up(registry: Any, embedded: Place, monkeypatch: Any) -> None:
     turns, is_broken = threading.Semaphore(0), threading.Event()
 
@@ -274,6 +277,7 @@ class SlowPath:
         return self._path
 
 
+@pytest.mark.steady_clock
 @pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc to see what is open")
 def test_it_is_closed_while_it_opens(registry: Any, tmp_path: Path) -> None:
     path = tmp_path / "jobs.db"
@@ -294,13 +298,10 @@ def test_it_is_closed_while_it_opens(registry: Any, tmp_path: Path) -> None:
 
 
 def test_a_cluster_that_is_away(registry: Any) -> None:
-    with socket.socket() as nobody:
-        nobody.bind(("127.0.0.1", 0))  # but does not listen
-        url = f"http://127.0.0.1:{nobody.getsockname()[1]}"
-        collector = QueueCollector(url, ["orders", None], registry=registry, timeout=SECONDS, connect_retries=0)
-        assert [value(registry, "rqfast_up", queue=name) for name in ("orders", "default")] == [0, 0]
-        assert b"rqfast_messages{" not in client.generate_latest(registry)
-        collector.close()
+    collector = QueueCollector(NOWHERE, ["orders", None], registry=registry, timeout=SECONDS, connect_retries=0)
+    assert [value(registry, "rqfast_up", queue=name) for name in ("orders", "default")] == [0, 0]
+    assert b"rqfast_messages{" not in client.generate_latest(registry)
+    collector.close()
 
 
 @pytest.mark.parametrize(

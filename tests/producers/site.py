@@ -9,8 +9,9 @@ from urllib.parse import urlsplit
 
 import rqfast
 from tests.support.proxy import Proxy
-from tests.support.views import CALL_SECONDS, run_async
+from tests.support.views import CALL_SECONDS, long_timeout, run_async
 
+# The timeout for tests in which an outage outlasts it.
 TIMEOUT = 0.5
 
 
@@ -25,9 +26,9 @@ class Site:
         if not self.is_file:
             self.proxy = self.stack.enter_context(Proxy(urlsplit(url).hostname, urlsplit(url).port))
             self.url = self.proxy.url
-        self.observer = self.stack.enter_context(rqfast.connect(url, queue=queue, hub=False))
+        self.observer = self.stack.enter_context(rqfast.connect(url, queue=queue, hub=False, **long_timeout(url)))
 
-    def options(self, timeout=TIMEOUT, **more):
+    def options(self, timeout=CALL_SECONDS, **more):
         own = {"busy_timeout": timeout} if self.is_file else {"timeout": timeout, "discover": False}
         return {"queue": self.queue} | own | more
 

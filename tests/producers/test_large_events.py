@@ -10,7 +10,7 @@ pytestmark = pytest.mark.not_on("embedded", "hub on file", reason="a file has no
 
 @pytest.mark.parametrize("key", [None, "k"])
 def test_large_events_are_stored_once_after_lost_replies(site, connect, key):
-    queue = connect(timeout=30)
+    queue = connect()
     lost = site.proxy.cut_after(lambda sent: b"(?,?),(?,?)" in sent.body, count=2)
     seqs = queue.publish_many([Message("g", order(n), key=key) for n in range(700)])
     assert len(lost.hits) == 2

@@ -25,9 +25,10 @@ def outlast():
     time.sleep(4 * TIMEOUT)
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_messages_that_nobody_waits_for_outlast_an_outage(site, connect, caplog):
-    queue = connect()
+    queue = connect(timeout=TIMEOUT)
     with site.outage():
         futures = [queue.publish_soon(f"g{n % 2}", n) for n in range(20)]
         futures[0].add_done_callback(id)
@@ -39,9 +40,10 @@ def test_messages_that_nobody_waits_for_outlast_an_outage(site, connect, caplog)
     assert (site.events("g0"), site.events("g1")) == (list(range(0, 21, 2)), list(range(1, 20, 2)))
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_acks_that_nobody_waits_for_outlast_an_outage(site, connect):
-    queue = connect(ack_soon=True)
+    queue = connect(timeout=TIMEOUT, ack_soon=True)
     queue.publish("g", 1)
     lease = queue.claim()
     with site.outage():
@@ -51,6 +53,7 @@ def test_acks_that_nobody_waits_for_outlast_an_outage(site, connect):
     assert site.count() == 0
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 @pytest.mark.not_on("embedded", "dev server", "one node", reason="only a hub keeps waiting for a locked file")
 def test_a_call_that_a_hub_still_has_can_be_repeated(site, connect):
@@ -81,10 +84,11 @@ WAITS = {
 }
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 @pytest.mark.parametrize("wait", WAITS)
 def test_a_wait_ends_with_an_error(site, connect, wait):
-    queue = connect(max_batch=3)
+    queue = connect(timeout=TIMEOUT, max_batch=3)
     with site.outage():
         futures = [queue.publish_soon("g", n) for n in range(10)]
         with pytest.raises(AWAY):
@@ -97,9 +101,10 @@ def test_a_wait_ends_with_an_error(site, connect, wait):
     check_results(site, futures)
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_waiting_for_many_futures_ends(site, connect, mode):
-    queue = connect()
+    queue = connect(timeout=TIMEOUT)
     with site.outage():
         futures = [queue.publish_soon("g", n) for n in range(3)]
         if mode == "threads":
@@ -109,9 +114,10 @@ def test_waiting_for_many_futures_ends(site, connect, mode):
     check_results(site, futures)
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_wait_that_has_ended_gives_nothing_up(site, connect, mode):
-    queue = connect()
+    queue = connect(timeout=TIMEOUT)
     with site.outage():
         future = queue.publish_soon("g", 1)
         if mode == "threads":
@@ -123,9 +129,10 @@ def test_a_wait_that_has_ended_gives_nothing_up(site, connect, mode):
     assert queue.wait_for(future) == 1
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_full_buffer_refuses_only_the_new_message(site, connect):
-    queue = connect(max_in_flight=5)
+    queue = connect(timeout=TIMEOUT, max_in_flight=5)
     with site.outage():
         for n in range(5):
             queue.publish_soon("g", n)
@@ -136,9 +143,10 @@ def test_a_full_buffer_refuses_only_the_new_message(site, connect):
     assert site.events("g") == list(range(6))
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_the_buffer_is_limited_in_bytes(site, connect):
-    queue, taken = connect(), []
+    queue, taken = connect(timeout=TIMEOUT), []
     with site.outage():
         with contextlib.suppress(Unavailable):
             for _ in range(100):
@@ -148,9 +156,10 @@ def test_the_buffer_is_limited_in_bytes(site, connect):
             queue.flush()
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_plain_call_behind_waiting_messages_times_out(site, connect):
-    queue, other = connect(callers=2, max_batch=2)
+    queue, other = connect(timeout=TIMEOUT, callers=2, max_batch=2)
     with site.outage():
         for n in range(10):
             queue.publish_soon("g", n)
@@ -164,7 +173,7 @@ def test_a_plain_call_behind_waiting_messages_times_out(site, connect):
 @pytest.mark.slow
 @pytest.mark.parametrize("backlog", [1, 12_000])
 def test_plain_calls_behind_waiting_messages_outlast_a_short_outage(site, connect, backlog):
-    producer, *callers = connect(callers=7, timeout=60)
+    producer, *callers = connect(callers=7)
     producer.publish_many([(group, group) for group in ("acked", "nacked", "claimed")])
     acked, nacked = producer.claim_many(visibility=600, limit=2)
     with site.outage():
@@ -183,6 +192,7 @@ def test_plain_calls_behind_waiting_messages_outlast_a_short_outage(site, connec
     assert calls[-1].result() is not None and site.count() == backlog + 5
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 @pytest.mark.not_on("hub on file", "dev server", "one node", reason="only a connection to a file waits for its lock")
 @pytest.mark.parametrize("name", ["publish", "ack", "claim", "flush"])
@@ -202,6 +212,7 @@ def test_calls_that_share_the_wait_for_a_lock_keep_their_own_timeouts(site, conn
     assert (site.events("first"), site.events("early"), site.events("late")) == ([], [], [1])
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 @pytest.mark.not_on("hub on file", "dev server", "one node", reason="only a connection to a file waits for its lock")
 def test_a_call_times_out_while_close_waits_for_a_lock(site, connect):
@@ -217,6 +228,7 @@ def test_a_call_times_out_while_close_waits_for_a_lock(site, connect):
     assert (site.events("g"), site.events("background")) == ([], [1])
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_claim_ahead_times_out_before_a_later_call(site, connect):
     claimer, producer = connect(callers=2, timeout=3, claim_ahead=4)
@@ -230,6 +242,7 @@ def test_a_claim_ahead_times_out_before_a_later_call(site, connect):
     assert site.events("late") == [1]
 
 
+@pytest.mark.steady_clock
 @on_servers
 @pytest.mark.slow
 @pytest.mark.parametrize("ahead", [1, 4])
@@ -276,9 +289,10 @@ def test_each_caller_gets_the_error_of_its_own_acks(site, connect):
             caller.flush()
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_flush_in_one_place_gives_up_the_messages_of_all(site, connect):
-    producer, main = connect(callers=2)
+    producer, main = connect(timeout=TIMEOUT, callers=2)
     with site.outage():
         futures = [producer.publish_soon("g", n) for n in range(5)]
         with pytest.raises(AWAY) as caught:
@@ -287,9 +301,10 @@ def test_a_flush_in_one_place_gives_up_the_messages_of_all(site, connect):
     check_results(site, futures)
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_producer_gives_up_only_its_own_messages(site, connect):
-    patient, hasty = connect(callers=2)
+    patient, hasty = connect(timeout=TIMEOUT, callers=2)
     with site.outage():
         patient.publish_soon("kept", 1)
         hasty.publish_soon("g", 0)
@@ -331,10 +346,11 @@ def test_the_next_call_for_a_group_reports_its_failure(site, connect, call):
         queue.flush()
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 @pytest.mark.parametrize("call", PUBLISHES)
 def test_a_producer_does_not_pass_a_message_that_another_flush_gave_up(site, connect, call):
-    producer, other = connect(callers=2)
+    producer, other = connect(timeout=TIMEOUT, callers=2)
     with site.outage():
         futures = {event: producer.publish_soon("g", event) for event in "ab"}
         with pytest.raises(AWAY):
@@ -363,7 +379,7 @@ def test_a_flush_in_one_place_can_publish_the_failed_messages_again(site, connec
 
 def test_a_call_that_waits_behind_a_failing_message_reports_it_once(site, connect):
     site.refuse_poison()
-    queue = connect(max_batch=1, timeout=30)
+    queue = connect(max_batch=1)
     with site.outage():
         queue.publish_soon("g", "poison")
         waiting = queue.start("publish", "g", "refused")
@@ -397,7 +413,7 @@ def test_a_hook_does_not_count_as_the_program(site, connect):
 
 def test_messages_that_wait_behind_a_refused_one_fail(site, connect):
     site.refuse_poison()
-    queue = connect(max_batch=1, timeout=30)
+    queue = connect(max_batch=1)
     with site.outage():
         futures = [queue.publish_soon(*one) for one in (("g", 0), ("g", "poison"), ("h", 1), ("g", 2))]
     with pytest.raises(StatementError, match="poisoned") as caught:
@@ -407,9 +423,10 @@ def test_messages_that_wait_behind_a_refused_one_fail(site, connect):
     assert (site.events("g"), site.events("h")) == ([0], [1])
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_continuing_at_the_index_keeps_the_order(site, connect):
-    queue = connect(max_batch=20, max_in_flight=100)
+    queue = connect(timeout=TIMEOUT, max_batch=20, max_in_flight=100)
     messages = [Message(f"g{n % 3}", n, dedup_id=str(n)) for n in range(600)]
 
     def rows():
@@ -435,9 +452,10 @@ def test_publish_many_stores_nothing_behind_a_refused_row(site, connect):
     assert (caught.value.index, caught.value.unknown, site.events("g")) == (20, 0, list(range(20)))
 
 
+@pytest.mark.steady_clock
 @on_servers
 def test_nothing_overtakes_a_request_whose_outcome_is_unknown(site, connect):
-    queue = connect(max_batch=1)
+    queue = connect(timeout=TIMEOUT, max_batch=1)
     held = site.proxy.hold_request(contains("first"), count=None)
     futures = [queue.publish_soon("g", "first")]
     # Before the client knows of trouble, the second message could follow, and its outcome would be unknown too.
@@ -451,6 +469,7 @@ def test_nothing_overtakes_a_request_whose_outcome_is_unknown(site, connect):
     assert site.events("g") == ["third"]
 
 
+@pytest.mark.steady_clock
 @on_servers
 def test_messages_are_sent_once_if_another_call_of_their_request_times_out(site, connect):
     queue, other = connect(callers=2, timeout=1)
@@ -470,6 +489,7 @@ def test_messages_are_sent_once_if_another_call_of_their_request_times_out(site,
     assert site.events("g")[:2] == ["blocker", "shared"] and site.events("g")[2:] in ([], ["plain"])
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_blocked_loop_uses_up_no_timeout(site):
     async def script():
@@ -491,7 +511,7 @@ def test_calls_continue_after_all_tasks_were_cancelled(site, turns):
     """`asyncio.run` does that at its end, and a `finally` may still publish."""
 
     async def script():
-        async with rqfast.connect_async(site.url, **site.options(timeout=20)) as queue:
+        async with rqfast.connect_async(site.url, **site.options()) as queue:
             first = queue.publish("g", "first")
             for _ in range(turns):
                 await asyncio.sleep(0)
@@ -506,10 +526,11 @@ def test_calls_continue_after_all_tasks_were_cancelled(site, turns):
     assert isinstance(first, OutcomeUnknown) or stored.get("first") == (first if isinstance(first, int) else None)
 
 
+@pytest.mark.steady_clock
 @on_servers
 def test_a_connection_that_opens_in_an_outage_keeps_its_messages(site):
     async def script():
-        queue = rqfast.AsyncRqliteTransport(site.url, **site.options())
+        queue = rqfast.AsyncRqliteTransport(site.url, **site.options(timeout=TIMEOUT))
         with site.outage():
             await queue.publish_soon("g", 1)
             with pytest.raises(Unavailable):
@@ -525,7 +546,7 @@ def test_a_connection_that_opens_in_an_outage_keeps_its_messages(site):
 
 
 def test_a_cancelled_future_of_a_thread_is_never_stored(site):
-    with rqfast.connect(site.url, **site.options(max_batch=5, timeout=30)) as queue:
+    with rqfast.connect(site.url, **site.options(max_batch=5)) as queue:
         futures = [queue.publish_soon("g", n) for n in range(300)]
         kept = [n for n, future in enumerate(futures) if not future.cancel()]
         assert not concurrent.futures.wait(futures, 60).not_done
@@ -535,7 +556,7 @@ def test_a_cancelled_future_of_a_thread_is_never_stored(site):
 @pytest.mark.parametrize("kind", ["async", "wrapped"])
 def test_a_wait_that_asyncio_cancels_leaves_no_gap(site, kind):
     async def script():
-        options = site.options(timeout=30, max_batch=1)
+        options = site.options(max_batch=1)
         is_async = kind == "async"
         queue = await rqfast.connect_async(site.url, **options) if is_async else rqfast.connect(site.url, **options)
         with site.outage():

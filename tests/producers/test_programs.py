@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import rqfast
+from tests.producers.site import TIMEOUT
 from tests.support.cluster import wait_until
 from tests.support.command import COMMAND, SECONDS, environment
 from tests.support.script import run_python
@@ -63,7 +64,7 @@ process.start(); process.join()
 
 @pytest.mark.parametrize("ending", [pytest.param(name, marks=[posix] * (name == "child")) for name in ENDINGS])
 def test_an_implicit_close_says_how_many_messages_were_not_stored(site, ending):
-    command = [sys.executable, "-c", START + ENDINGS[ending], site.url, json.dumps(site.options())]
+    command = [sys.executable, "-c", START + ENDINGS[ending], site.url, json.dumps(site.options(timeout=TIMEOUT))]
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     with subprocess.Popen(command, text=True, **pipes) as process:
         process.stdout.readline()
@@ -78,7 +79,7 @@ def test_an_implicit_close_says_how_many_messages_were_not_stored(site, ending):
 def test_a_child_does_not_wait_for_the_messages_of_its_parent(site, tmp_path):
     script = f"""
 import os, rqfast
-with rqfast.connect({site.url!r}, **{site.options(30, max_batch=1)!r}) as queue:
+with rqfast.connect({site.url!r}, **{site.options(max_batch=1)!r}) as queue:
     futures = [queue.publish_soon("g", n) for n in range(200)]
     if os.fork() == 0:
         queue.flush()
@@ -127,7 +128,7 @@ with rqfast.connect(sys.argv[1], **json.loads(sys.argv[2]), max_batch=1) as queu
 
 def test_greenlets_of_gevent_see_no_event_loop(site, tmp_path):
     pytest.importorskip("gevent")
-    ran = run_python(tmp_path, "-W", "ignore", "-c", GEVENT, site.url, json.dumps(site.options(30)))
+    ran = run_python(tmp_path, "-W", "ignore", "-c", GEVENT, site.url, json.dumps(site.options()))
     assert (ran.returncode, ran.stderr) == (0, "")
     assert (site.count(), site.events("b9"), site.events("parent")) == (150, list(range(5)), list(range(50)))
 
@@ -171,7 +172,7 @@ def test_ctrl_c_at_any_line_leaves_the_connection_working(site, name):
             yield
             line += 1
 
-    with rqfast.connect(site.url, **site.options(30)) as queue, ThreadPoolExecutor(1) as other:
+    with rqfast.connect(site.url, **site.options()) as queue, ThreadPoolExecutor(1) as other:
         CALLS["flush"](queue)
         flushes = [other.submit(CALLS["flush"], queue).result(SECONDS) for _ in interrupt_each_line()]
     assert len(flushes) > 10
@@ -210,7 +211,7 @@ def test_failed_calls_keep_nothing_of_their_callers(site, mode):
                 await FAILING[call](queue, lease)
                 pytest.fail(call)
 
-        async with rqfast.connect_async(site.url, **site.options(30)) as queue:
+        async with rqfast.connect_async(site.url, **site.options()) as queue:
             for call in FAILING:
                 await one(call)
 
@@ -219,7 +220,7 @@ def test_failed_calls_keep_nothing_of_their_callers(site, mode):
     if mode == "tasks":
         run_async(fail_async())
     else:
-        with rqfast.connect(site.url, **site.options(30)) as queue:
+        with rqfast.connect(site.url, **site.options()) as queue:
             for call in FAILING:
                 fail(call)
         del queue

@@ -10,6 +10,7 @@ import pytest
 
 import rqfast
 from rqfast import Message
+from tests.producers.site import TIMEOUT
 
 pytestmark = pytest.mark.not_on("embedded", "hub on file", reason="a file has no network")
 
@@ -30,14 +31,14 @@ def check_stored(site, rows):
 @pytest.mark.parametrize("kind", ROWS)
 def test_requests_stay_below_the_default_limit_of_nginx(site, connect, kind):
     refused = limit_bodies(site, 1 << 20)
-    connect(timeout=30).publish_many(map(ROWS[kind], range(6000)))
+    connect().publish_many(map(ROWS[kind], range(6000)))
     assert refused.hits == []
     check_stored(site, 6000)
 
 
 @pytest.mark.parametrize("call", ["publish_many", "resume", "publish_soon"])
 def test_requests_shrink_after_a_refusal(site, connect, call):
-    refused, queue, rows = limit_bodies(site, 40_000), connect(timeout=30), list(map(ROWS["escapes"], range(1000)))
+    refused, queue, rows = limit_bodies(site, 40_000), connect(), list(map(ROWS["escapes"], range(1000)))
     if call == "publish_soon":
         with site.outage():
             for row in rows:
@@ -50,7 +51,7 @@ def test_requests_shrink_after_a_refusal(site, connect, call):
 
 
 def test_a_message_that_is_too_large_is_refused_at_once(site, connect):
-    refused, queue = limit_bodies(site, 100_000), connect(timeout=30)
+    refused, queue = limit_bodies(site, 100_000), connect()
     with pytest.raises(rqfast.InvalidMessage, match=r"413.*nothing was applied.*client_max_body_size"):
         queue.publish("g", "x" * 200_000)
     assert len(refused.hits) == 1
@@ -61,7 +62,7 @@ def test_a_message_that_is_too_large_is_refused_at_once(site, connect):
 
 def test_a_message_that_is_too_large_spares_the_others_of_its_request(site, connect):
     limit_bodies(site, 100_000)
-    queue = connect(timeout=30)
+    queue = connect()
     with site.outage():
         futures = [queue.publish_soon(f"g{n}", "x" * 200_000 if n == 3 else n) for n in range(8)]
     with pytest.raises(rqfast.InvalidMessage):
@@ -69,6 +70,7 @@ def test_a_message_that_is_too_large_spares_the_others_of_its_request(site, conn
     assert [n for n, future in enumerate(futures) if future.exception()] == [3] and site.count() == 7
 
 
+@pytest.mark.steady_clock
 def test_time_behind_other_requests_does_not_count(site, connect):
     queue, other = connect(callers=2, max_batch=2, timeout=1.5)
     site.proxy.delay(0.15, count=None)
@@ -109,6 +111,7 @@ def slow_link(url, bytes_a_second):
             server.shutdown(socket.SHUT_RDWR)
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize("resume", [None, "a"])
 def test_a_link_that_is_too_slow_for_a_full_request(site, resume):
     rows = [(f"g{n % 5}", {"n": n, "text": "x" * 1000}) for n in range(600)]
@@ -117,8 +120,9 @@ def test_a_link_that_is_too_slow_for_a_full_request(site, resume):
     check_stored(site, 600)
 
 
+@pytest.mark.steady_clock
 def test_the_error_page_of_a_proxy_is_named_by_its_title(site, connect):
-    queue = connect()
+    queue = connect(timeout=TIMEOUT)
     site.proxy.answer(502, b"<html>\r\n<head><title>502 Bad Gateway</title></head>\r\n</html>", count=None)
     with pytest.raises(rqfast.OutcomeUnknown, match=r"\(last error: 502 Bad Gateway\)"):
         queue.publish("g", 1)

@@ -9,6 +9,7 @@ import pytest
 
 import rqfast
 from rqfast import InvalidMessage, Message, PublishIncomplete
+from tests.producers.site import TIMEOUT
 from tests.support.cluster import wait_until
 from tests.support.command import call
 from tests.support.proxy import contains
@@ -26,8 +27,8 @@ def check_stored(site, count):
 
 
 def test_the_same_call_adds_only_new_rows(site, connect):
-    first, progress = connect(timeout=30, max_batch=7).publish_many(rows(50), resume="a"), []
-    queue = connect(timeout=30, max_batch=10, max_in_flight=10)
+    first, progress = connect(max_batch=7).publish_many(rows(50), resume="a"), []
+    queue = connect(max_batch=10, max_in_flight=10)
     assert len(queue.publish_many(rows(50), resume="a", progress=progress.append)) == 0
     assert progress == [50]
     second = queue.publish_many(list(rows(80)), resume="a", progress=progress.append)
@@ -39,29 +40,31 @@ def test_the_same_call_adds_only_new_rows(site, connect):
 @pytest.mark.parametrize("options", [{}, {"atomic": True}])
 def test_progress_without_resume(connect, options):
     progress = []
-    connect(timeout=30).publish_many(rows(20), progress=progress.append, **options)
+    connect().publish_many(rows(20), progress=progress.append, **options)
     assert progress[-1] == 20 and progress == sorted(set(progress))
 
 
 def test_an_error_of_progress_stops_it(site, connect):
-    queue = connect(timeout=30, max_batch=10, max_in_flight=10)
+    queue = connect(max_batch=10, max_in_flight=10)
     with pytest.raises(PublishIncomplete) as caught:
         queue.publish_many(rows(50), resume="a", progress=lambda stored: 1 / 0)
     assert isinstance(caught.value.__cause__, ZeroDivisionError) and caught.value.index == site.count() < 50
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 @pytest.mark.not_on("embedded", "hub on file", reason="a locked file can be read")
 def test_it_gives_no_count_of_stored_rows_before_it_has_read_its_position(site, connect):
     site.observer.publish_many(rows(100), resume="a")
-    queue = connect()
+    queue = connect(timeout=TIMEOUT)
     with site.outage(), pytest.raises(PublishIncomplete, match="does not know how many rows earlier") as caught:
         queue.publish_many(rows(200), resume="a")
     assert (caught.value.index, caught.value.unknown, len(caught.value.seqs)) == (0, 0, 0)
-    assert len(connect(timeout=30).publish_many(rows(200), resume="a")) == 100
+    assert len(connect().publish_many(rows(200), resume="a")) == 100
     check_stored(site, 200)
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_it_continues_after_an_outage_and_a_bad_row(site, connect):
     def failing():
@@ -69,11 +72,11 @@ def test_it_continues_after_an_outage_and_a_bad_row(site, connect):
         outage.enter_context(site.outage())
         yield from rows(300, 100)
 
-    queue = connect(max_batch=20, max_in_flight=40)
+    queue = connect(timeout=TIMEOUT, max_batch=20, max_in_flight=40)
     with contextlib.ExitStack() as outage, pytest.raises(PublishIncomplete):
         queue.publish_many(failing(), resume="a")
     queue.publish("other", 0)
-    before, queue = site.count() - 1, connect(timeout=30)
+    before, queue = site.count() - 1, connect()
     with pytest.raises(PublishIncomplete, match="item 250") as caught:
         queue.publish_many([*rows(250), ("", 0)], resume="a")
     assert (caught.value.index, len(caught.value.seqs)) == (250, 250 - before)
@@ -84,7 +87,7 @@ def test_it_continues_after_an_outage_and_a_bad_row(site, connect):
 @pytest.mark.not_on("embedded", "hub on file", reason="a file loses no replies")
 def test_lost_replies_are_no_conflict(site, connect):
     lost = site.proxy.cut_after(contains("imports"), count=7)
-    assert len(connect(timeout=30, max_batch=10).publish_many(rows(50), resume="a")) == 50
+    assert len(connect(max_batch=10).publish_many(rows(50), resume="a")) == 50
     assert lost.hits
     check_stored(site, 50)
 
@@ -98,7 +101,7 @@ def test_requests_that_are_sorted_by_group_keep_the_position_and_the_ids(site, c
         "a lost reply": site.proxy.cut_after,
         "a request that is too large": lambda match: site.proxy.answer(413, match=match),
     }[fault](contains("row 2000"))
-    queue = connect(timeout=30)
+    queue = connect()
     seqs = [*queue.publish_many(many[:6000], resume="a"), *queue.publish_many(many, resume="a")]
     assert rule.hits and seqs != sorted(seqs)
     stored = rqfast.Database(site.observer).query(f"SELECT seq,group_id,event FROM rqfast_{site.queue}_messages")
@@ -120,7 +123,7 @@ CHANGED = {
 
 @pytest.mark.not_on("hub on file", reason="nothing is sent")
 def test_a_changed_input_is_refused_before_anything_is_sent(site, connect):
-    queue = connect(timeout=30)
+    queue = connect()
     queue.publish_many(STORED, resume="a")
     for changed in CHANGED.values():
         with pytest.raises(InvalidMessage, match=r"'a' has stored 3 rows.*current time"):
@@ -136,7 +139,7 @@ def test_a_trusted_position_takes_rows_that_are_spelled_differently(site, connec
     def floats(count):
         return [(group, float(n)) for group, n in rows(count)]
 
-    queue = connect(timeout=30)
+    queue = connect()
     queue.publish_many(rows(5), resume="a")
     with pytest.raises(InvalidMessage, match=r"pandas write 1\.0.*a set changes.*trust_position=True"):
         queue.publish_many(floats(5 + new), resume="a")
@@ -163,7 +166,7 @@ def test_what_differs_in_each_run_is_no_change(site, connect):
             sending.headers["trace"] = next(traces)
 
     traces = itertools.count()
-    queue = connect(timeout=30, hooks=[Tracing()])
+    queue = connect(hooks=[Tracing()])
     messages = [Message("g", n, key="k", if_waiting="replace") for n in range(2)]
     messages += [Message("h", n, dedup_id="one") for n in range(2)]
     assert len(set(queue.publish_many(messages, resume="a"))) == 2
@@ -186,7 +189,7 @@ def test_of_two_imports_with_one_name_one_stops(site, connections):
             errors.append(error)
 
     errors, barrier = [], threading.Barrier(2)
-    queues = [site.stack.enter_context(rqfast.connect(site.url, **site.options(30, max_batch=10))) for _ in range(2)]
+    queues = [site.stack.enter_context(rqfast.connect(site.url, **site.options(max_batch=10))) for _ in range(2)]
     threads = [threading.Thread(target=run, args=[queues[n % connections]]) for n in range(2)]
     for thread in threads:
         thread.start()
@@ -197,7 +200,7 @@ def test_of_two_imports_with_one_name_one_stops(site, connections):
 
 
 def test_names_can_be_listed_and_forgotten(site, connect):
-    queue = connect(timeout=30)
+    queue = connect()
     for name, count in (("b", 2), ("a x'61'", 3), ("empty", 0)):
         queue.publish_many(rows(count), resume=name)
     assert [(one.name, one.stored) for one in queue.imports()] == [("a x'61'", 3), ("b", 2)]
@@ -211,7 +214,7 @@ def test_an_import_stops_when_its_name_is_forgotten(site):
         wait_until("the position", lambda: site.observer.forget_import("a"))
         yield "g", 1
 
-    with rqfast.connect(site.url, **site.options(30)) as queue, pytest.raises(PublishIncomplete, match="forgotten"):
+    with rqfast.connect(site.url, **site.options()) as queue, pytest.raises(PublishIncomplete, match="forgotten"):
         queue.publish_many(source(), resume="a")
     assert site.events("g") == [0]
 

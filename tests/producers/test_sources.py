@@ -33,7 +33,7 @@ def test_rows_are_sent_while_the_source_waits(site, resume):
             threads.add(threading.current_thread())
 
     threads = set()
-    with rqfast.connect(site.url, **site.options(timeout=30)) as queue:
+    with rqfast.connect(site.url, **site.options()) as queue:
         assert len(queue.publish_many(rows(), resume=resume)) == 60
     assert threads == {threading.current_thread()}
 
@@ -47,12 +47,13 @@ def test_rows_are_sent_while_an_async_source_waits(site, resume):
             await asyncio.to_thread(wait_until, "the rows", lambda burst=burst: site.count() == 20 * burst)
 
     async def script():
-        async with rqfast.connect_async(site.url, **site.options(timeout=30)) as queue:
+        async with rqfast.connect_async(site.url, **site.options()) as queue:
             return await queue.publish_many(rows(), resume=resume)
 
     assert len(asyncio.run(script())) == 60
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_slow_source_uses_up_no_timeout(site, connect):
     def rows():
@@ -66,6 +67,7 @@ def test_a_slow_source_uses_up_no_timeout(site, connect):
     assert seen[-1] > 0
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_quiet_source_outlasts_an_outage(site):
     def rows():
@@ -75,12 +77,12 @@ def test_a_quiet_source_outlasts_an_outage(site):
             yield "g", 1
         wait_until("the rows", lambda: site.count() == 2)
 
-    with rqfast.connect(site.url, **site.options()) as queue:
+    with rqfast.connect(site.url, **site.options(timeout=TIMEOUT)) as queue:
         assert len(queue.publish_many(rows())) == 2
 
 
 def test_a_cursor_is_read_in_its_own_thread(site, tmp_path):
-    with closing(sqlite3.connect(":memory:")) as database, rqfast.connect(site.url, **site.options(30)) as queue:
+    with closing(sqlite3.connect(":memory:")) as database, rqfast.connect(site.url, **site.options()) as queue:
         query = "WITH c(n) AS (SELECT 0 UNION ALL SELECT n+1 FROM c LIMIT 6000) SELECT 'g',n FROM c"
         queue.publish_many(database.execute(query))
     assert site.events("g") == list(range(6000))
@@ -92,7 +94,7 @@ def test_an_interrupt_keeps_its_type_and_says_what_is_stored(site, kind):
         yield from ((f"g{n % 3}", n) for n in range(250))
         raise kind
 
-    with rqfast.connect(site.url, **site.options(30)) as queue, pytest.raises(kind) as caught:
+    with rqfast.connect(site.url, **site.options()) as queue, pytest.raises(kind) as caught:
         queue.publish_many(rows())
     stored, unknown = counts_of(caught.value)
     assert stored <= site.count() <= stored + unknown == 250
@@ -108,7 +110,7 @@ def test_an_interrupt_in_an_outage_ends_the_call(site):
         raise KeyboardInterrupt
 
     outage = site.outage()
-    with rqfast.connect(site.url, **site.options(30, max_batch=10)) as queue:
+    with rqfast.connect(site.url, **site.options(max_batch=10)) as queue:
         with pytest.raises(KeyboardInterrupt) as caught:
             queue.publish_many(rows())
         outage.__exit__(None, None, None)
@@ -128,7 +130,7 @@ def test_a_cancellation_says_what_is_stored(site, how):
         await asyncio.Event().wait()
 
     async def script():
-        async with rqfast.connect_async(site.url, **site.options(30)) as queue:
+        async with rqfast.connect_async(site.url, **site.options()) as queue:
             call = queue.publish_many(rows())
             waited = asyncio.create_task(call) if how == "its task" else call
             if how != "at once":
@@ -153,7 +155,7 @@ def test_a_cancellation_says_what_is_stored(site, how):
 def test_an_endless_source_stops_at_a_failure(site, connect):
     site.refuse_poison()
     with pytest.raises(rqfast.PublishIncomplete, match="poisoned"):
-        connect(timeout=30, max_batch=10, max_in_flight=30).publish_many(("g", "poison") for _ in itertools.count())
+        connect(max_batch=10, max_in_flight=30).publish_many(("g", "poison") for _ in itertools.count())
     assert site.count() == 0
 
 
@@ -163,7 +165,7 @@ def test_closing_stops_it_and_stores_what_was_taken(site):
         queue.close()
         yield "g", 5
 
-    queue = rqfast.connect(site.url, **site.options(30))
+    queue = rqfast.connect(site.url, **site.options())
     with pytest.raises(rqfast.PublishIncomplete) as caught:
         queue.publish_many(rows())
     assert isinstance(caught.value.__cause__, rqfast.Closed)

@@ -144,6 +144,7 @@ async def until(is_over):
             await asyncio.sleep(0.01)
 
 
+@pytest.mark.steady_clock
 def test_each_wait_ends_in_an_outage(site, runner, producer):
     async def wait(queue, name):
         with pytest.raises((Unavailable, OutcomeUnknown)):
@@ -151,7 +152,7 @@ def test_each_wait_ends_in_an_outage(site, runner, producer):
 
     async def main():
         # A wait gives up the messages of its thread, so each has a connection of its own.
-        queues = {name: await producer() for name in WAYS}
+        queues = {name: await producer(timeout=TIMEOUT) for name in WAYS}
         with site.outage():
             async with asyncio.timeout(60):
                 await asyncio.gather(*(wait(queue, name) for name, queue in queues.items()))
@@ -160,12 +161,14 @@ def test_each_wait_ends_in_an_outage(site, runner, producer):
     assert site.count() == 0
 
 
+@pytest.mark.steady_clock
 def test_run_until_complete_is_a_wait(site, runner, producer):
-    queue = runner.run(producer())
+    queue = runner.run(producer(timeout=TIMEOUT))
     with site.outage(), pytest.raises((Unavailable, OutcomeUnknown)):
         runner.get_loop().run_until_complete(runner.run(queue.soon("g", 1)))
 
 
+@pytest.mark.steady_clock
 def test_no_wait_that_has_ended_gives_up_a_message(site, runner, producer):
     async def main():
         queue = await producer(timeout=2 * TIMEOUT)
@@ -184,7 +187,7 @@ def test_no_wait_that_has_ended_gives_up_a_message(site, runner, producer):
 
 def test_an_error_that_only_an_ended_wait_has_read_still_stops_the_group(site, runner, producer):
     async def main():
-        queue = await producer(timeout=60)
+        queue = await producer()
         with site.outage():
             for name, wait in ENDED.items():
                 await wait(await queue.soon(name, "poison"))
@@ -203,7 +206,7 @@ def test_an_error_that_only_an_ended_wait_has_read_still_stops_the_group(site, r
 
 def test_the_group_continues_after_each_wait_has_raised_its_error(site, runner, producer):
     async def main():
-        queue = await producer(timeout=60)
+        queue = await producer()
         for name, way in WAYS.items():
             with pytest.raises(StatementError):
                 await way(await queue.soon("g", "poison"))
@@ -214,9 +217,10 @@ def test_the_group_continues_after_each_wait_has_raised_its_error(site, runner, 
     assert site.events("g") == list(WAYS)
 
 
+@pytest.mark.steady_clock
 def test_cancel_says_whether_the_message_is_withdrawn(site, runner, producer):
     async def main():
-        queue = await producer(timeout=60, max_batch=1)
+        queue = await producer(max_batch=1)
         with site.outage():
             futures = [await queue.call("publish_soon", "g", n) for n in range(30)]
             await asyncio.wait([asyncio.wrap_future(futures[20])], timeout=0.1)
@@ -235,7 +239,7 @@ def test_cancel_says_whether_the_message_is_withdrawn(site, runner, producer):
 
 def test_the_argument_of_cancel_does_not_change_its_result(site, runner, producer):
     async def main():
-        queue = await producer(timeout=60)
+        queue = await producer()
         with site.outage():
             for text in (None, "stop"):
                 future = await queue.call("publish_soon", "g", text)
@@ -257,7 +261,7 @@ def test_the_argument_of_cancel_does_not_change_its_result(site, runner, produce
 @pytest.mark.not_on("embedded", reason="a file has no reply that could be late")
 def test_a_message_in_flight_cannot_be_cancelled(site, runner, producer):
     async def main():
-        queue = await producer(timeout=60)
+        queue = await producer()
         rule = site.proxy.delay(match=contains("in flight"), reply=True)
         future = await queue.call("publish_soon", "g", "in flight")
         await asyncio.to_thread(rule.wait)

@@ -13,6 +13,7 @@ import pytest
 
 from bench.reference import Event, Lease, RqliteTransport
 from tests.reference.queues import PlainQueue, take
+from tests.support.ports import NOWHERE
 from tests.support.views import Clock
 
 
@@ -218,4 +219,4 @@ def test_opening_adds_a_row_for_every_group_that_has_messages(plain: PlainQueue)
 @pytest.mark.cluster("one node")
 def test_from_url_tries_again_and_gives_up() -> None:
     with pytest.raises(OSError, match="refused"):
-        RqliteTransport.from_url("http://127.0.0.1:1", connect_retries=3, retry_delay=0.01)
+        RqliteTransport.from_url(NOWHERE, connect_retries=3, retry_delay=0.01)

@@ -8,7 +8,6 @@ import importlib
 import json
 import os
 import pickle
-import socket
 import subprocess
 import sys
 from collections.abc import Coroutine, Iterator
@@ -24,6 +23,7 @@ from rqfast.devserver import DevServer
 from rqfast.observe.prometheus import QueueCollector
 from rqfast.worker.lifespan import starlette
 from tests.support.command import call
+from tests.support.ports import CLOSED_PORT
 
 # The tests named "switch" run twice: here, and in a process with RQFAST_OLD_FORMS=1.
 OLD = os.environ.get("RQFAST_OLD_FORMS") == "1"
@@ -51,7 +51,7 @@ def queue(url: str) -> Iterator[Any]:
         yield queue
 
 
-@pytest.mark.parametrize("line", PICKLES, ids=["first", "second", "third", "0.2.0"])
+@pytest.mark.parametrize("line", PICKLES, ids=["first", "second", "third", "0.2.0", "0.3.0"])
 def test_pickles_of_each_release_load(line: str) -> None:
     *values, error = pickle.loads(base64.b64decode(line))
     group = rqfast.GroupInfo("g", "retrying", None, 1, 0, 1, 1, None, 1.0)
@@ -100,11 +100,11 @@ def test_a_state_has_two_words(queue: Any, url: str, new: str, old: str) -> None
     assert call("groups", "--state", "other", "--url", url).status == 2
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_lone_node_next_to_a_dead_address_needs_the_queue() -> None:
-    with DevServer() as server, socket.socket() as dead:
-        dead.bind(("127.0.0.1", 0))
-        both = f"{server.url},127.0.0.1:{dead.getsockname()[1]}"
+    with DevServer() as server:
+        both = f"{server.url},127.0.0.1:{CLOSED_PORT}"
         for name in ("orders", None):
             with pytest.raises(rqfast.Unavailable):
                 rqfast.connect(both, queue=name, connect_retries=2)

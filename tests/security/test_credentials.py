@@ -16,6 +16,7 @@ from tests.security.logins import IN_URL, PASSWORD, SHORT, USER, at_once, each_w
 from tests.security.strangers import Answer, Stranger, listing, refuses
 from tests.support.cluster import Cluster
 from tests.support.devserver import DevServer
+from tests.support.ports import CLOSED_PORT, NOWHERE
 from tests.support.proxy import ProxiedCluster, Proxy, contains
 
 AUTH = (USER, PASSWORD)
@@ -93,7 +94,7 @@ def test_what_is_sent_is_what_was_given(password: str) -> None:
 @pytest.mark.parametrize("given", ["http://a%3Ab:c@h:1", ("a:b", "c"), ("a", "secret\ud800"), ("a\udfff", "secret")])
 @pytest.mark.parametrize("kind", [rqfast.connect, rqfast.RqliteTransport, rqfast.AsyncRqliteTransport])
 def test_what_cannot_be_sent_is_refused_before_it_is(given: Any, kind: Callable[..., Any]) -> None:
-    url, options = (given, {}) if isinstance(given, str) else ("http://127.0.0.1:1", {"auth": given})
+    url, options = (given, {}) if isinstance(given, str) else (NOWHERE, {"auth": given})
     with pytest.raises(rqfast.ConfigError, match=r"colon|surrogate") as caught:
         kind(url, **options)
     assert "secret" not in repr(caught.value)
@@ -241,6 +242,7 @@ def test_nodes_that_a_node_lists_are_nodes_of_its_cluster(proxied: ProxiedCluste
         assert listed.seen(contains("to the listed node")) and not seed.seen(contains("to the listed node"))
 
 
+@pytest.mark.steady_clock
 def test_without_discovery_nobody_else_is_asked(stranger: Stranger) -> None:
     def answer(path: str) -> Answer:
         if path.startswith("/nodes"):
@@ -253,8 +255,17 @@ def test_without_discovery_nobody_else_is_asked(stranger: Stranger) -> None:
         assert node.asked and stranger.touched == 0
 
 
+@pytest.mark.steady_clock
 def test_what_is_listed_and_is_no_address_is_passed_over() -> None:
-    bad = ["ftp://127.0.0.1:1", "127.0.0.1", "http://", "//x", "http://[", "http://a b", "file:///etc/passwd"]
+    bad = [
+        f"ftp://127.0.0.1:{CLOSED_PORT}",
+        "127.0.0.1",
+        "http://",
+        "//x",
+        "http://[",
+        "http://a b",
+        "file:///etc/passwd",
+    ]
     with DevServer() as server:
         with Proxy("127.0.0.1", server.port) as proxy:
             nodes = listing(*bad, server.url, leader=server.url).body

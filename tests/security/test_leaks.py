@@ -32,6 +32,7 @@ from rqfast.soak.run import Result
 from rqfast.soak.timelines import QueueHistory
 from tests.security.strangers import Stranger, refuses
 from tests.support.devserver import DevServer
+from tests.support.ports import NOWHERE
 from tests.support.proxy import Proxy, is_write
 
 PASSWORD = "pa55-w0rd/with@all:of%it"
@@ -47,7 +48,7 @@ SECRETS = {
     "header": HEADER,
     "parameter": PARAMETER,
 }
-AWAY = "http://" + USER + "127.0.0.1:1"
+AWAY = NOWHERE.replace("//", f"//{USER}")
 SHORT: dict[str, Any] = {"connect_retries": 1, "retry_delay": 0.2}
 
 
@@ -79,6 +80,7 @@ def raised(step: Callable[[], object]) -> BaseException:
 # -- errors and tracebacks -------------------------------------------------------------------------------
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize(
     ("kind", "given"),
     [(kind, given) for kind in ("connect", "connect_async", "Worker") for given in ("url", "auth", "RQFAST_URL")]
@@ -90,7 +92,7 @@ def test_a_traceback_with_local_variables_shows_no_password(
 ) -> None:
     """Error trackers record the local variables of all frames."""
     with Stranger(refuses) as node:
-        plain = node.url if fault == "refused" else "http://127.0.0.1:1"
+        plain = node.url if fault == "refused" else NOWHERE
         with_password = plain.replace("//", f"//{USER}")
         monkeypatch.setenv("RQFAST_URL", with_password)
         args = {"url": (with_password,), "auth": (plain,), "RQFAST_URL": ()}[given]
@@ -144,9 +146,9 @@ def refused_arguments() -> Iterator[tuple[Any, dict[str, Any]]]:
     wrong = {"timeout": -1, "ssl": "no", "discover": "no", "max_batch": 0, "no_such_option": 1}
     for name, value in wrong.items():
         yield AWAY, {name: value}
-        yield "http://h:1", {"auth": ("user", PASSWORD), name: value}
+        yield NOWHERE, {"auth": ("user", PASSWORD), name: value}
     for auth in (["user", PASSWORD], ("user", PASSWORD.encode()), PASSWORD, {"user": PASSWORD}, ("user", PASSWORD, "")):
-        yield "http://h:1", {"auth": auth}
+        yield NOWHERE, {"auth": auth}
     for url in ("http://user:pa55", f"user:{PASSWORD}@h", f"http://user:{PASSWORD}@h/path"):
         yield url, {}
     for other in ([AWAY], AWAY.encode(), urlsplit(AWAY)):
@@ -361,6 +363,7 @@ def test_a_busy_queue_with_faults_logs_no_secret(everything: Everything, dev_ser
     check(lines, *tokens)
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_worker_whose_outcomes_are_not_told_logs_no_secret(everything: Everything, dev_server: DevServer) -> None:
     with Proxy(dev_server.host, dev_server.port) as proxy:

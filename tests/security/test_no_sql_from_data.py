@@ -21,6 +21,7 @@ from rqfast.inbox.table import Address, Inbox
 from rqfast.sql import Statements, migrations
 from rqfast.sql.names import quote
 from tests.support.devserver import DevServer
+from tests.support.ports import NOWHERE
 from tests.support.proxy import Proxy
 
 SOURCE = Path(rqfast.__file__).parent
@@ -133,11 +134,11 @@ HOSTILE = [
 
 
 @pytest.mark.parametrize("name", HOSTILE, ids=ascii)
-@pytest.mark.parametrize("url", ["sqlite://:memory:", "http://127.0.0.1:1"])
+@pytest.mark.parametrize("url", ["sqlite://:memory:", NOWHERE], ids=["memory", "node"])
 def test_what_cannot_be_a_name_of_a_queue_is_refused_by_all_who_take_one(name: str, url: str) -> None:
     takers: list[Callable[[], Any]] = [
         lambda: rqfast.connect(url, queue=name),
-        lambda: rqfast.AsyncRqliteTransport("http://127.0.0.1:1", queue=name),
+        lambda: rqfast.AsyncRqliteTransport(NOWHERE, queue=name),
         lambda: rqfast.Worker(url, queue=name),
     ]
     for take in takers:
@@ -304,7 +305,8 @@ def test_over_http_each_text_is_one_of_the_list(dev_server: DevServer) -> None:
                 queue.publish("g", 1, with_statements=[["CREATE TABLE own(a)"]])
             use_all(queue)
         bodies = [json.loads(exchange.body) for exchange in proxy.seen(lambda one: one.path.startswith("/db/"))]
-    sent = {statement[0] for body in bodies for statement in body} - {"CREATE TABLE own(a)"}
+    # After a late reply, the client checks the node with a statement that is a plain text.
+    sent = {one if isinstance(one, str) else one[0] for body in bodies for one in body} - {"CREATE TABLE own(a)"}
     assert len(sent) > 50 and not [text for text in sent if MARK in text]
     assert sent <= known("listed")
     assert any(MARK in str(statement[1:]) for body in bodies for statement in body)

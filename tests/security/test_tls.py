@@ -22,6 +22,7 @@ from tests.security.certificates import Authority
 from tests.security.logins import IN_URL, PASSWORD, SHORT, at_once, each_way
 from tests.security.strangers import Answer, Stranger, listing, refuses
 from tests.support.cluster import Cluster
+from tests.support.ports import CLOSED_PORT
 from tests.support.proxy import Proxy
 from tests.support.script import run_python
 
@@ -235,6 +236,7 @@ def over_tls(server: tuple[Path, Path]) -> ssl.SSLContext:
     return serving(server)
 
 
+@pytest.mark.steady_clock
 def test_plain_peers_of_an_https_node_are_asked_over_tls_or_not_at_all(
     authority: Authority, over_tls: ssl.SSLContext
 ) -> None:
@@ -248,6 +250,7 @@ def test_plain_peers_of_an_https_node_are_asked_over_tls_or_not_at_all(
         assert plain.asked == [], "nothing that could be read came there"
 
 
+@pytest.mark.steady_clock
 def test_nor_does_a_redirect_lead_there(authority: Authority, over_tls: ssl.SSLContext) -> None:
     with Stranger(refuses) as plain:
 
@@ -264,6 +267,7 @@ def test_nor_does_a_redirect_lead_there(authority: Authority, over_tls: ssl.SSLC
         assert plain.asked == []
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 @pytest.mark.parametrize("stalls", [False, True])
 def test_one_bad_certificate_among_good_nodes_does_not_stop_a_client(
@@ -293,7 +297,7 @@ def test_one_bad_certificate_among_good_nodes_does_not_stop_a_client(
 @pytest.mark.parametrize("kind", [rqfast.connect, rqfast.connect_async, rqfast.AsyncRqliteTransport])
 def test_a_context_beside_a_plain_url_is_refused(scheme: str, kind: Callable[..., Any]) -> None:
     async def use() -> None:
-        made = kind(f"{scheme}://127.0.0.1:1", ssl=ssl.create_default_context())
+        made = kind(f"{scheme}://127.0.0.1:{CLOSED_PORT}", ssl=ssl.create_default_context())
         if kind is rqfast.connect_async:
             await made
 
@@ -304,9 +308,10 @@ def test_a_context_beside_a_plain_url_is_refused(scheme: str, kind: Callable[...
 @pytest.mark.parametrize("value", [False, True, "ca.pem", 0, ssl.CERT_NONE])
 def test_no_short_word_turns_verification_off(value: Any) -> None:
     with pytest.raises(rqfast.ConfigError, match="SSLContext"):
-        rqfast.connect("https://127.0.0.1:1", ssl=value)
+        rqfast.connect(f"https://127.0.0.1:{CLOSED_PORT}", ssl=value)
 
 
+@pytest.mark.steady_clock
 def test_a_node_that_goes_away_in_the_handshake_is_only_away() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listening:
         ended = threading.Event()

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from tests.soak.site import Site
 from tests.support.cluster import Node
+from tests.support.ports import NOWHERE
 from tests.support.proxy import Exchange, Match, Proxy, ProxyError, Rule, is_write
 
 MANY = 10
@@ -155,7 +156,7 @@ def answer_503(site: Site, node: Node | None) -> Seen:
 def answer_301(site: Site, node: Node | None) -> Seen:
     """The proxy redirects to another node, or to an address where nothing listens."""
     proxy = site.proxy_of(node)
-    others = [site.links.url(one.url) for one in site.proxies if one is not proxy] + ["http://127.0.0.1:1"]
+    others = [site.links.url(one.url) for one in site.proxies if one is not proxy] + [NOWHERE]
     location = f"{site.dice.choice(others)}/db/execute"
     rule = proxy.answer(301, b"", matching(site, node), headers=[("Location", location)], count=MANY)
     wait_hits(rule, proxy, WAIT_SECONDS, MANY)

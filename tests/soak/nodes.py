@@ -7,7 +7,8 @@ import time
 
 from tests.soak.network import Act, Seen
 from tests.soak.site import LEADER_SECONDS, Site
-from tests.support.cluster import Cluster, Node, ServerError, free_port, wait_until
+from tests.support.cluster import Cluster, Node, ServerError, wait_until
+from tests.support.ports import closed_port
 from tests.support.proxy import Exchange, Rule
 
 HOURS, MINUTES = 3600.0, 60.0
@@ -78,7 +79,7 @@ def stale_list(site: Site, node: Node | None) -> Seen:
     node = _known(node)
     kept = node.args
     others = [f"127.0.0.1:{one.raft_port}" for one in _cluster(site).nodes if one is not node]
-    stale = ",".join([f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}", *others])
+    stale = ",".join([f"127.0.0.1:{closed_port()}", f"127.0.0.1:{closed_port()}", *others])
     node.args = [*kept, "-join", stale, "-join-interval", "250ms", "-join-attempts", "100"]
     try:
         return _stopped(site, node, "kill")

@@ -9,10 +9,11 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
-from tests.support.cluster import Cluster, Node, free_port
+from tests.support.cluster import Cluster, Node
 from tests.support.devserver import DevServer
 from tests.support.hub import HubProcess
 from tests.support.link import NO_DELAYS, Delays, Links
+from tests.support.ports import closed_port
 from tests.support.proxy import ProxiedCluster, Proxy
 
 REMEMBERED = 200
@@ -97,7 +98,7 @@ def site(
             addresses = {f"127.0.0.1:{one.upstream[1]}": urlsplit(links.url(one.url)).netloc for one in proxies}
             for proxy in proxies:
                 proxy.addresses = addresses
-            url = f"http://{','.join(addresses.values())},127.0.0.1:{free_port()}"
+            url = f"http://{','.join(addresses.values())},127.0.0.1:{closed_port()}"
             place = Site(cluster, proxies, url, cluster.url, links, dice)
         else:
             server = stack.enter_context(DevServer())

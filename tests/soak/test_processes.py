@@ -19,7 +19,7 @@ from rqfast.soak.processes import Kill, ProcessGroup
 from rqfast.soak.recorder import Recorder
 from rqfast.soak.run import record_final_state, run
 from tests.soak.faulty_clients import FaultyTransport
-from tests.support.cluster import free_port
+from tests.support.ports import closed_port
 
 SECONDS = 60.0
 
@@ -32,7 +32,7 @@ def folder(tmp_path: Path) -> RunFolder:
 @pytest.fixture
 def publisher(folder: RunFolder) -> Iterator[ProcessGroup]:
     """A publisher that cannot open its queue, because no server listens."""
-    plan = Plan(f"http://127.0.0.1:{free_port()}", "q", folder.path, timeout=0.5)
+    plan = Plan(f"http://127.0.0.1:{closed_port()}", "q", folder.path, timeout=0.5)
     with ProcessGroup([Job(plan, "p1", ("g",))], folder, random.Random(1)) as processes:
         yield processes
 

@@ -16,6 +16,7 @@ from typing import Any
 from rqfast import Context, Worker
 from tests.support.place import Place
 from tests.support.processes import CONTEXT
+from tests.support.views import long_timeout
 
 # Timeout for a child to start or to do a step. It is generous, since only completion matters.
 SECONDS = 40.0
@@ -99,7 +100,7 @@ def serve(
     logger = logging.getLogger("rqfast.worker")
     logger.setLevel(logging.INFO)
     logger.addHandler(Lines(path))
-    worker = Worker(url, queue=queue, max_poll=0.1, **options)
+    worker = Worker(url, queue=queue, max_poll=0.1, **long_timeout(url) | options)
     worker.subscriber(name="child", **subscription)(HANDLERS[handler](path))
     worker.on_startup(lambda database: note(path, "started"))
     counts = worker.run()

@@ -12,11 +12,11 @@ from rqfast.inbox.columns import Column
 from rqfast.inbox.row import Row
 from rqfast.inbox.table import Address, Inbox
 from rqfast.worker.sources.inbox_source import InboxSource
-from tests.support.views import Database, queue_name
+from tests.support.views import Database, long_timeout, queue_name
 
 T = TypeVar("T")
 
-WAIT = 20.0
+WAIT = 60.0
 
 DDL = (
     "CREATE TABLE {table}(id INTEGER PRIMARY KEY, target TEXT, prio INT, retry_at REAL, attempt INT, "
@@ -73,7 +73,8 @@ class Table:
     ) -> AsyncIterator[InboxSource]:
         """A source with its own transport."""
         settings: dict[str, Any] = {"worker_id": "w", "visibility": 30.0} | options
-        async with connect_async(url or self.database.url, queue=self.queue, max_poll=max_poll) as transport:
+        url = url or self.database.url
+        async with connect_async(url, queue=self.queue, max_poll=max_poll, **long_timeout(url)) as transport:
             yield InboxSource(source or self.box(), transport, **settings)
 
     def close(self) -> None:

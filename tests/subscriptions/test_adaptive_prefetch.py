@@ -52,6 +52,7 @@ def largest_claim(place, *, messages=1500, size=0, limit=None, **options):
     return claims.largest
 
 
+@pytest.mark.virtual_time
 @pytest.mark.parametrize("colour", ["async", "plain"])
 def test_quick_handlers_get_large_claims_in_order(place, colour):
     worker, claims, done, running, peaks = place.worker(), Claims(), {}, set(), []
@@ -73,12 +74,13 @@ def test_quick_handlers_get_large_claims_in_order(place, colour):
 
     worker.subscriber(prefix="g/", **CAP)(plain if colour == "plain" else waits)
     run(fill(place, 4000, 400))
-    counts = worker.run(burst=True)
+    counts = run(worker.serve(burst=True))
     assert done == {f"g/{k}": [(n, 1 + (n % 97 == 0)) for n in range(k, 4000, 400)] for k in range(400)}
     assert (counts.claimed, counts.acked, counts.retried, counts.failed) == (4042, 4000, 42, 0)
     assert claims.largest > 30 and max(peaks) <= 10
 
 
+@pytest.mark.virtual_time
 @pytest.mark.parametrize(
     ("options", "most"),
     [
@@ -96,6 +98,7 @@ def test_it_is_off_only_where_it_would_change_a_promise(embedded_place, options,
     assert largest == most if most else largest > 30
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 def test_large_events_are_not_held_ahead(embedded_place):
     assert largest_claim(embedded_place, messages=90, size=1_000_000) <= 16
@@ -107,6 +110,7 @@ def sizes_that_jump(small, large):
     yield from ((f"g/b{n:05}", [small + n, "x" * 200_000]) for n in range(large))
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"prefix": "g/"}, {"batch": 5}], ids=str)
 def test_a_claim_leaves_events_that_are_suddenly_large(place, options):
@@ -132,6 +136,7 @@ def test_a_claim_leaves_events_that_are_suddenly_large(place, options):
     assert max(sizes.values()) < 21_000_000
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 def test_a_claim_leaves_rows_that_are_suddenly_large(place):
     worker, seen, table = place.worker(), [], f"jobs_{place.queue}"
@@ -154,7 +159,7 @@ def test_a_claim_leaves_rows_that_are_suddenly_large(place):
     async def handle(event):
         seen.append(event[0])
 
-    worker.run(burst=True)
+    run(worker.serve(burst=True))
     sizes = place.sql(f"SELECT sum(size) FROM {table}_claims GROUP BY until")
     place.execute(f"DROP TABLE {table}")
     place.execute(f"DROP TABLE {table}_claims")
@@ -162,6 +167,7 @@ def test_a_claim_leaves_rows_that_are_suddenly_large(place):
     assert max(size for [size] in sizes) < 21_000_000
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 def test_large_events_that_a_claim_leaves_use_up_no_rate(embedded_place):
     """The rate allows one claim for each large event, so no claim may be wasted."""
@@ -218,6 +224,7 @@ def are_back(place, seen, fence, how):
     return len(unhandled(place, seen, f"locked_by NOTNULL AND g.turn={fence}")) < 10
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize("how", ["await", "thread", "blocked loop"])
 def test_held_messages_go_back_when_handlers_turn_slow(place, how):
     """They have used no attempt, and they are next in line."""
@@ -289,6 +296,7 @@ def test_no_held_message_starts_after_a_handler_has_stopped_the_worker(embedded_
     assert len(seen) - seen.index("stop") <= 10 and embedded_place.held() == []
 
 
+@pytest.mark.virtual_time
 def test_a_second_worker_gets_its_share_of_a_few_groups(place):
     """One worker has room for all groups, and could claim each again with its ack."""
     workers, handled = [place.worker(), place.worker()], Counter()

@@ -82,6 +82,7 @@ def test_a_message_does_not_fail_its_batch_forever(options):
 # -- timeout= ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.virtual_time
 @pytest.mark.parametrize("hangs_in", ["handler", "step", "abandoned step", "cleanup", "suppress"])
 def test_a_timeout_is_a_failure(embedded_place, hangs_in, monkeypatch):
     monkeypatch.setattr(attempt, "CLEANUP_SECONDS", 0.02)
@@ -126,6 +127,7 @@ def test_a_timeout_follows_the_clock_of_a_test():
         assert isinstance(test.handled[0].outcome, TimeoutError)
 
 
+@pytest.mark.steady_clock
 def test_an_overdue_function_is_reported_and_keeps_its_group(place, caplog, monkeypatch):
     monkeypatch.setattr(heartbeat, "CHECK_INTERVAL", 0.02)
     worker, may_end, seen = place.worker(), threading.Event(), []

@@ -180,6 +180,7 @@ def test_a_raised_outcome_applies_to_the_whole_batch(place: Place) -> None:
     run(scenario())
 
 
+@pytest.mark.virtual_time
 def test_a_lost_lease_of_a_batch(place: Place) -> None:
     async def scenario() -> None:
         batches: list[dict[str, int]] = []

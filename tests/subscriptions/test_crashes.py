@@ -70,6 +70,7 @@ def test_a_handler_that_kills_its_worker_is_dead_lettered_after_its_cap(place: P
     assert dead.reason == f"delivered {times} before, and max_attempts is {cap}: not tried again"
 
 
+@pytest.mark.alone
 @pytest.mark.skipif(sys.platform == "win32", reason="sleeps by a function of POSIX")
 def test_the_cap_ends_a_handler_that_holds_the_gil_for_longer_than_its_lease(
     embedded_place: Place, tmp_path: Path

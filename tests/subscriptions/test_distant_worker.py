@@ -30,6 +30,7 @@ def fill(url, messages, groups):
         queue.publish_many((f"g/{n % groups}", n) for n in range(messages))
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize("options", [{}, {"prefetch": 0}, {"prefetch": 50}, {"run": 2}], ids=str)
 def test_outcomes_leave_before_the_last_reply_has_come(urls, options):
     proxy, near = urls
@@ -54,6 +55,7 @@ def test_outcomes_leave_before_the_last_reply_has_come(urls, options):
         assert calls == [(int(group[2:]) + 40 * n, 1) for n in range(len(calls))]
 
 
+@pytest.mark.steady_clock
 def test_the_last_ack_of_a_run_does_not_overtake_one_that_fails(urls, caplog):
     """A run saves its acks when its time is over. Its last handler ends while they meet an outage."""
     proxy, near = urls
@@ -79,6 +81,7 @@ def test_the_last_ack_of_a_run_does_not_overtake_one_that_fails(urls, caplog):
     assert (seen, worker.counts.failed, worker.counts.lost) == ([0, 1, 2], 0, 0)
 
 
+@pytest.mark.steady_clock
 def test_a_stop_returns_what_the_claims_in_flight_have_got(urls):
     """The connection stays open, so closing it cannot do that."""
     proxy, near = urls
@@ -101,6 +104,7 @@ def test_a_stop_returns_what_the_claims_in_flight_have_got(urls):
     assert len(left) == 5000 - counts.acked and {lease.attempts for lease in left} == {1}
 
 
+@pytest.mark.steady_clock
 def test_replies_that_a_blocked_loop_could_not_read_go_back(urls):
     """Their groups may have been paused long ago."""
     proxy, near = urls

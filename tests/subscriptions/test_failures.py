@@ -882,6 +882,7 @@ class Broken(Hooks):
     claimed = settled = lost = extended = published
 
 
+@pytest.mark.virtual_time
 def test_hooks(place: Place, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         seen = Seen()

@@ -11,17 +11,13 @@ from typing import Any
 import pytest
 
 from rqfast import Ack, Context, LeaseLost, RqfastError, Worker
-from tests.support.place import SECONDS, Place, run, serving, until
+from tests.support.place import SECONDS, Place, block_for_a_renewal, run, serving, until
 from tests.support.views import Clock
 
 # Long enough never to end in a test.
 LONG = 60.0
-
-
-def visibility_of(place: Place, kind: str = "") -> float:
-    """Return a short visibility. Three nodes, each with its own disk, need longer to commit on a two-core machine.
-    So does a dev server that shares the interpreter with a busy handler."""
-    return 1.5 if place.engine == "three nodes" or kind == "busy" else 0.5
+# Only for virtual time, or a manual clock.
+SHORT = 0.5
 
 
 def rest(kind: str, seconds: float) -> None:
@@ -34,17 +30,14 @@ def rest(kind: str, seconds: float) -> None:
         time.sleep(seconds)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("kind", ["plain", "busy", "async"])
-def test_a_handler_of_three_leases_keeps_its_message(place: Place, kind: str) -> None:
+def check_that_it_keeps_its_message(place, kind, work, **options):
     async def scenario() -> None:
-        visibility = visibility_of(place, kind)
         seen: list[tuple[str, int]] = []
 
         def declare(worker: Worker) -> None:
             def plain(number: int, ctx: Context) -> None:
                 seen.append((worker.name, ctx.attempt))
-                rest(kind, 3 * visibility)
+                work(ctx)
                 assert not ctx.lease_lost
 
             async def blocking(number: int, ctx: Context) -> None:
@@ -53,7 +46,7 @@ def test_a_handler_of_three_leases_keeps_its_message(place: Place, kind: str) ->
 
             worker.subscriber(group="crm", name="crm")(blocking if kind == "async" else plain)
 
-        workers = [place.worker(name=name, visibility=visibility) for name in ("one", "two")]
+        workers = [place.worker(name=name, **options) for name in ("one", "two")]
         for worker in workers:
             declare(worker)
         async with place.connect() as transport:
@@ -71,16 +64,52 @@ def test_a_handler_of_three_leases_keeps_its_message(place: Place, kind: str) ->
     run(scenario())
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["plain", "busy", "async"])
+def test_a_handler_of_three_leases_keeps_its_message(place: Place, kind: str) -> None:
+    def work(ctx):
+        for _ in range(5):
+            block_for_a_renewal(clock, ctx, is_busy=kind == "busy")
+
+    clock = place.options["clock"] = Clock()
+    check_that_it_keeps_its_message(place, kind, work, visibility=SHORT)
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("kind", ["busy", "async"])
+def test_an_extension_comes_in_time_on_the_real_clock(embedded_place: Place, kind: str) -> None:
+    check_that_it_keeps_its_message(embedded_place, kind, lambda ctx: rest(kind, 8), visibility=5)
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("is_plain", [False, True], ids=["async", "plain"])
+def test_each_extension_comes_in_time(place: Place, is_plain: bool) -> None:
+    async def handle(number):
+        await asyncio.sleep(4 * SHORT)
+
+    async def scenario():
+        worker = place.worker(visibility=SHORT)
+        worker.subscriber()((lambda number: time.sleep(4 * SHORT)) if is_plain else handle)
+        async with serving(worker), place.connect() as rival:
+            await worker.publish("crm", 1)
+            await until(lambda: worker.counts.claimed, "the claim")
+            assert await rival.claim(wait=5 * SHORT) is None
+            assert (worker.counts.acked, worker.counts.lost, worker.counts.extended) == (1, 0, 7)
+
+    run(scenario())
+
+
 async def release(place: Place, group: str) -> None:
     async with place.connect() as transport:
         assert await transport.release(group), f"nothing of group {group!r} was in work"
 
 
+@pytest.mark.virtual_time
 def test_a_lost_lease_cancels_an_async_handler(place: Place) -> None:
     async def scenario() -> None:
         seen: list[int] = []
         cancelled: list[bool] = []
-        worker = place.worker(visibility=visibility_of(place), concurrency=1)
+        worker = place.worker(visibility=SHORT, concurrency=1)
 
         @worker.subscriber(group="crm")
         async def handle(number: int, ctx: Context) -> None:
@@ -104,11 +133,12 @@ def test_a_lost_lease_cancels_an_async_handler(place: Place) -> None:
     run(scenario())
 
 
+@pytest.mark.virtual_time
 def test_a_plain_handler_sees_that_its_lease_was_lost(place: Place) -> None:
     async def scenario() -> None:
         seen: list[int] = []
         flags: list[bool] = []
-        worker = place.worker(visibility=visibility_of(place), concurrency=1)
+        worker = place.worker(visibility=SHORT, concurrency=1)
 
         @worker.subscriber(group="crm")
         def handle(number: int, ctx: Context) -> Ack:
@@ -133,6 +163,7 @@ def test_a_plain_handler_sees_that_its_lease_was_lost(place: Place) -> None:
     run(scenario())
 
 
+@pytest.mark.virtual_time
 def test_a_plain_handler_that_hangs_is_told_when_its_lease_is_lost(
     embedded_place: Place, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -143,12 +174,13 @@ def test_a_plain_handler_that_hangs_is_told_when_its_lease_is_lost(
 
     async def scenario() -> None:
         seen: list[int] = []
-        worker = embedded_place.worker(visibility=visibility_of(embedded_place), concurrency=2)
+        worker = embedded_place.worker(visibility=SHORT, concurrency=2)
 
         @worker.subscriber(group="crm", name="crm")
         def handle(number: int, ctx: Context) -> None:
             seen.append(ctx.attempt)
-            over.wait(LONG)
+            while not over.is_set():
+                time.sleep(0.01)
 
         async with serving(worker):
             await worker.publish("crm", 1)
@@ -175,11 +207,12 @@ def test_a_plain_handler_that_hangs_is_told_when_its_lease_is_lost(
             over.set()
 
 
+@pytest.mark.virtual_time
 def test_another_worker_handles_a_message_whose_lease_was_lost(place: Place) -> None:
     async def scenario() -> None:
         seen: list[tuple[str, int]] = []
         over = asyncio.Event()
-        workers = [place.worker(name=name, visibility=visibility_of(place), concurrency=1) for name in ("one", "two")]
+        workers = [place.worker(name=name, visibility=SHORT, concurrency=1) for name in ("one", "two")]
 
         def declare(worker: Worker) -> None:
             @worker.subscriber(group="crm", name="crm")
@@ -303,8 +336,8 @@ def test_serve_raises_an_error_if_other_code_cancels_the_whole_run(place: Place)
 @pytest.mark.slow
 def test_an_ack_under_way_does_not_count_as_a_lost_lease(place: Place) -> None:
     async def scenario() -> None:
-        visibility = visibility_of(place)
-        worker = place.worker(visibility=visibility, concurrency=2)
+        clock = Clock()
+        worker = place.worker(visibility=SHORT, clock=clock, concurrency=2)
         over = asyncio.Event()
 
         @worker.subscriber(group="quick")
@@ -312,12 +345,12 @@ def test_an_ack_under_way_does_not_count_as_a_lost_lease(place: Place) -> None:
             over.set()
 
         @worker.subscriber(group="slow")
-        async def slow(number: int) -> None:
+        async def slow(number: int, ctx: Context) -> None:
             await asyncio.wait_for(over.wait(), SECONDS)
             over.clear()
             # The other ack has been sent, but the blocked loop cannot read the reply.
             await asyncio.sleep(0.001 * number)
-            rest("sleep", visibility)
+            block_for_a_renewal(clock, ctx)
 
         async with serving(worker):
             for n in range(3):
@@ -333,10 +366,10 @@ def test_an_ack_under_way_does_not_count_as_a_lost_lease(place: Place) -> None:
 def test_extend_and_remaining(place: Place, plain: bool) -> None:
     async def scenario() -> None:
         found: list[float] = []
-        worker = place.worker(visibility=5)
+        worker = place.worker(visibility=40)
 
         def before(ctx: Context) -> None:
-            assert 0 < ctx.remaining() <= 5
+            assert 0 < ctx.remaining() <= 40
 
         def after(ctx: Context, ends: Any) -> None:
             found.extend((ends, ctx.remaining()))
@@ -408,6 +441,7 @@ def test_extend_of_a_lost_lease(place: Place, plain: bool) -> None:
     run(scenario())
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 def test_leases_are_counted_on_the_clock_of_the_queue(place: Place) -> None:
     async def scenario() -> None:

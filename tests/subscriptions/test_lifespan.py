@@ -207,6 +207,7 @@ def test_an_error_of_the_application_is_raised(embedded_place: Place) -> None:
     run(scenario())
 
 
+@pytest.mark.virtual_time
 def test_a_worker_that_is_stopped_while_it_starts(embedded_place: Place) -> None:
     async def scenario() -> None:
         worker = embedded_place.worker(grace=0.1)

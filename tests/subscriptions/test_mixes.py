@@ -173,6 +173,7 @@ MUTANTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", MUTANTS)
 def test_the_rules_notice_a_fault(mutant, monkeypatch):
     name, replacement, rule = MUTANTS[mutant]

@@ -69,6 +69,7 @@ def test_order_and_concurrency_hold(place, options):
     assert max(peaks) == 3
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 @pytest.mark.parametrize("reason", ["stop", "pause", "paused queue", "time"])
 def test_what_was_not_started_goes_back_without_an_attempt(place, reason):
@@ -91,6 +92,7 @@ def test_what_was_not_started_goes_back_without_an_attempt(place, reason):
     run(scenario())
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 def test_messages_under_a_rate_do_not_pile_up(place):
     async def scenario():
@@ -108,6 +110,7 @@ def test_messages_under_a_rate_do_not_pile_up(place):
     run(scenario())
 
 
+@pytest.mark.virtual_time
 def test_a_whole_batch_goes_back(embedded_place):
     async def scenario():
         worker, go = embedded_place.worker(), asyncio.Event()
@@ -160,6 +163,7 @@ def test_a_crash_must_not_use_up_the_only_attempt():
         Worker().subscriber(prefetch=5, max_attempts=1, dead_letter=True)(lambda event: None)
 
 
+@pytest.mark.virtual_time
 @pytest.mark.parametrize("options", [{}, {"run": 2}], ids=["single", "run"])
 def test_a_message_expires_while_it_waits_for_a_handler(place, options):
     async def scenario():
@@ -178,6 +182,7 @@ def test_a_message_expires_while_it_waits_for_a_handler(place, options):
     run(scenario())
 
 
+@pytest.mark.virtual_time
 def test_a_message_that_a_stopped_handler_has_seen_does_not_expire(place):
     async def scenario():
         busy = Busy(place)
@@ -193,6 +198,7 @@ def test_a_message_that_a_stopped_handler_has_seen_does_not_expire(place):
     run(scenario())
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 def test_a_slow_handler_serves_all_groups(place):
     """While it works, all other messages go back for other workers. Afterwards, it claims them all again."""

@@ -14,6 +14,7 @@ from rqfast.devserver import DevServer
 from tests.support.cluster import Cluster
 from tests.support.command import COMMAND, call
 from tests.support.place import run, serving, until
+from tests.support.ports import closed_port
 
 ONCE = {"max_attempts": 1, "dead_letter": True}
 
@@ -22,7 +23,7 @@ class Outage:
     """A server that is down for longer than the timeouts of its worker."""
 
     def __init__(self, folder, **options):
-        self._path, self.server = folder / "dev.db", DevServer(folder / "dev.db").__enter__()
+        self._path, self.server = folder / "dev.db", DevServer(folder / "dev.db", closed_port()).__enter__()
         self.worker = Worker(self.server.url, timeout=0.2, max_poll=0.05, **options)
         self.has_begun = False
 
@@ -54,6 +55,7 @@ class Outage:
         return counts
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 @pytest.mark.parametrize("timeout", [None, 0.6])
 @pytest.mark.parametrize("call", ["step", "second step", "sleep", "extend", "publish", "publish in a group"])
@@ -90,6 +92,7 @@ def test_the_outage_of_another_database_is_a_failure(embedded_place):
     assert worker.run(burst=True).dead == 1
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_held_messages_use_no_attempt_in_an_outage(tmp_path):
     outage, attempts = Outage(tmp_path), []
@@ -106,6 +109,7 @@ def test_held_messages_use_no_attempt_in_an_outage(tmp_path):
     assert attempts == [1] * 1500 and counts.lost == 0
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_worker_does_not_claim_its_own_message_after_an_outage(tmp_path):
     outage, may_end = Outage(tmp_path, visibility=1), asyncio.Event()

@@ -13,6 +13,7 @@ from rqfast.testing import TestWorker
 from tests.subscriptions.crashing import crash_in_slots
 from tests.support.devserver import DevServer
 from tests.support.place import Place, run, serving, until
+from tests.support.ports import closed_port
 
 # Long enough never to end in a test.
 LONG = 60.0
@@ -172,6 +173,7 @@ def test_a_suspect_is_claimed_without_its_run(place: Place) -> None:
     run(scenario())
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 def test_a_lost_lease_ends_the_run(place: Place) -> None:
     async def scenario() -> None:
@@ -215,6 +217,7 @@ def test_what_commits_with_a_message_is_there_for_the_next_one(place: Place) -> 
     run(scenario())
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_acks_are_repeated_after_an_outage(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(server: DevServer) -> None:
@@ -236,7 +239,7 @@ def test_acks_are_repeated_after_an_outage(tmp_path: Path, caplog: pytest.LogCap
                 assert (worker.counts.lost, worker.counts.failed) == (0, 0)
         assert seen == list(range(5))
 
-    with DevServer(tmp_path / "dev.db") as server:
+    with DevServer(tmp_path / "dev.db", closed_port()) as server:
         run(scenario(server))
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import threading
 import time
 from functools import partial
 from pathlib import Path
@@ -20,11 +19,14 @@ from rqfast import (
     Context,
     Retry,
     Worker,
+    connect,
     connect_async,
 )
 from tests.subscriptions.jobs import Jobs
 from tests.support.devserver import DevServer
-from tests.support.place import Place, run, serving, until
+from tests.support.place import Place, block_for_a_renewal, run, serving, until
+from tests.support.ports import closed_port
+from tests.support.views import Clock
 
 
 def has_acked(worker: Worker, count: int) -> bool:
@@ -38,11 +40,11 @@ def test_the_first_extension_of_a_row_is_counted_by_the_clock_of_the_queue(place
     jobs.add("a")
 
     async def scenario() -> None:
-        worker = place.worker(visibility=1.0)
+        worker = place.worker(visibility=1.0, concurrency=1)
 
         @worker.subscriber(jobs.box())
         async def handle(payload: Any) -> None:
-            await asyncio.sleep(1.2)
+            await until(lambda: len(set(seen)) > 2, "two extensions")
 
         seen: list[float] = []
         async with serving(worker):
@@ -72,44 +74,31 @@ def test_a_row_published_through_a_transport_not_yet_open_is_due_when_it_should_
 
 
 @pytest.mark.slow
-def test_a_message_whose_lease_expired_in_a_stall_is_not_handled(place: Place) -> None:
-    # Long enough for the second worker to extend its lease on a loaded machine.
-    visibility = 1.5
+@pytest.mark.parametrize("options", [{}, {"timeout": 600}, {"run": 5}, {"batch": 1}], ids=str)
+def test_a_message_whose_lease_expired_in_a_stall_is_not_handled(place: Place, options: dict[str, Any]) -> None:
+    """Both messages have a slot. The first handler blocks the loop, and a rival gets the second message meanwhile."""
+    clock = place.options["clock"] = Clock()
+    worker, seen, taken = place.worker(visibility=1.5, concurrency=2), [], []
 
-    async def scenario() -> None:
-        seen: list[tuple[str, str]] = []
-        began = threading.Event()
+    @worker.subscriber(**options)
+    async def handle(event: list, ctx) -> None:
+        [ctx] = ctx if "batch" in options else [ctx]
+        seen.append(ctx.group)
+        if seen == ["a"]:
+            rival.release("b")
+            taken.append(rival.claim(visibility=600))
+            for _ in range(2):
+                block_for_a_renewal(clock, ctx)
 
-        def declare(worker: Worker) -> None:
-            async def handle(number: int, ctx: Context) -> None:
-                seen.append((worker.name, ctx.group))
-                if worker.name == "one" and not began.is_set():
-                    began.set()
-                    time.sleep(4 * visibility)  # noqa: ASYNC251 - the stall
-                elif worker.name == "two":
-                    await asyncio.sleep(6 * visibility)
-
-            worker.subscriber(name="crm")(handle)
-
-        one, two = (place.worker(name=name, visibility=visibility, concurrency=2) for name in ("one", "two"))
-        declare(one)
-        declare(two)
-        async with place.connect() as transport:
-            await transport.publish_many([("a", 1), ("b", 1)])
-            running = [asyncio.create_task(asyncio.to_thread(one.run))]
-            await until(began.is_set, "the first message")
-            running.append(asyncio.create_task(asyncio.to_thread(two.run)))
-            await until(lambda: one.counts.acked + two.counts.acked == 2, "both messages")
-            for worker in (one, two):
-                worker.stop()
-            await asyncio.gather(*running)
-        # Only the second worker got the message that the first one had not started.
-        assert sorted(seen)[0][0] == "one"
-        assert len(seen) == 2
-
-    run(scenario())
+    with connect(place.url, **place.options) as rival:
+        rival.publish_many([("a", []), ("b", [])])
+        counts = run(worker.serve(burst=True))
+        assert (seen, counts.acked, counts.failed) == (["a"], 1, 0)
+        assert [(lease.group_id, lease.attempts) for lease in taken] == [("b", 2)]
+        rival.ack(taken[0])
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 @pytest.mark.parametrize("token", [True, False])
 def test_concurrent_extensions_keep_the_lease(place: Place, token: bool) -> None:
@@ -134,6 +123,7 @@ def test_concurrent_extensions_keep_the_lease(place: Place, token: bool) -> None
     run(scenario())
 
 
+@pytest.mark.virtual_time
 def test_a_stop_leaves_no_row_in_a_lease(place: Place) -> None:
     jobs = Jobs(place)
     jobs.fill(20_000, 200)
@@ -172,11 +162,12 @@ def test_on_error_can_await_a_cancelled_future(place: Place) -> None:
 
         async with place.connect() as transport, serving(worker):
             await transport.publish("a", 1)
-            await until(lambda: worker.counts.acked, "the second time", 10)
+            await until(lambda: worker.counts.acked, "the second time")
 
     run(scenario())
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 def test_a_lost_lease_of_an_undecodable_message_does_not_affect_the_batch(place: Place) -> None:
     async def scenario() -> None:
@@ -202,6 +193,7 @@ def test_a_lost_lease_of_an_undecodable_message_does_not_affect_the_batch(place:
     run(scenario())
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 def test_a_subscription_that_fails_lets_the_handlers_of_others_end(place: Place) -> None:
     jobs = Jobs(place)
@@ -265,6 +257,7 @@ def test_a_worker_refuses_options_of_other_programs(embedded_place: Place, optio
     run(scenario())
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_the_log_reports_an_outage_and_its_end(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     def told(text: str) -> bool:
@@ -284,5 +277,5 @@ def test_the_log_reports_an_outage_and_its_end(tmp_path: Path, caplog: pytest.Lo
                 await worker.publish("a", 1)
                 await until(lambda: worker.counts.acked == 1, "a message")
 
-    with caplog.at_level(logging.WARNING, "rqfast.worker"), DevServer(tmp_path / "dev.db") as server:
+    with caplog.at_level(logging.WARNING, "rqfast.worker"), DevServer(tmp_path / "dev.db", closed_port()) as server:
         run(scenario(server))

@@ -128,6 +128,7 @@ def test_a_failure_does_not_wait_for_a_sleep(together):
         assert (test.counts.slept, test.counts.dead) == (0, 1)
 
 
+@pytest.mark.steady_clock
 def test_a_step_that_timed_out_is_joined_and_not_started_again():
     charge = Charge()
 
@@ -264,6 +265,7 @@ def test_a_stopping_worker_waits_for_open_steps(place):
     run(scenario())
 
 
+@pytest.mark.virtual_time
 @pytest.mark.parametrize("where", ["handler", "step", "task group"])
 @pytest.mark.parametrize("why", ["stop", "lost lease"])
 def test_a_step_in_finally_waits_for_the_attempt_that_continues(embedded_place, where, why):

@@ -170,6 +170,7 @@ def test_a_step_commits_nothing_after_its_lease_was_lost(place: Place) -> None:
     assert served_effects(place, worker) == ["call 2"]
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize(
     "place", ["dev server", pytest.param("one node", marks=pytest.mark.cluster("one node"))], indirect=True
 )

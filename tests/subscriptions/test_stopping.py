@@ -16,9 +16,9 @@ from rqfast import Closed, ConfigError, Context, Counts, RqfastError, Unavailabl
 from tests.subscriptions.children import LONG, Child, lines
 from tests.support.cluster import Cluster
 from tests.support.place import SECONDS, Place, run, serving, until
+from tests.support.ports import NOWHERE
 
 # No server listens.
-NOWHERE = "http://127.0.0.1:1"
 # The limit is `grace` plus 1 s. A busy machine gets more, but less than the handlers' `LONG`.
 BOUND = 20.0
 assert BOUND < LONG / 2
@@ -91,27 +91,21 @@ def test_a_second_signal_stops_at_once(place: Place, tmp_path: Path, handler: st
     assert next_attempts(place) == {"a": 1}
 
 
-@pytest.mark.slow
-@posix
-def test_leases_are_extended_while_handlers_end(place: Place, tmp_path: Path) -> None:
-    publish(place, ("a", 1))
-    child = Child(place, tmp_path, "plain_sleeps", subscription={}, grace=LONG, visibility=0.5)
-    try:
-        child.wait_for("begins 1 1")
-        child.signal(signal.SIGTERM)
-        child.wait_for("stops")
+@pytest.mark.virtual_time
+def test_leases_are_extended_while_handlers_end(place: Place) -> None:
+    async def scenario() -> None:
+        worker, begun = place.worker(grace=LONG, visibility=0.5), []
+        worker.subscriber()(lambda number: begun.append(number) or time.sleep(3))
+        async with serving(worker) as [task], place.connect() as transport:
+            await worker.publish("a", 1)
+            await until(lambda: begun, "the handler")
+            worker.stop()
+            # Wait three leases.
+            assert await transport.claim(visibility=30, wait=1.5) is None
+        assert task.result().extended > 0 and task.result().acked == 0
+        await asyncio.sleep(3)  # The handler's thread ends.
 
-        async def nobody_gets_it() -> None:
-            async with place.connect() as transport:
-                # Wait three leases.
-                assert await transport.claim(visibility=30, wait=1.5) is None
-
-        run(nobody_gets_it())
-        child.signal(signal.SIGTERM)
-        assert child.ended(BOUND) == 0
-        assert child.counts()["extended"] > 0
-    finally:
-        child.close()
+    run(scenario())
     assert place.held() == []
 
 
@@ -250,6 +244,7 @@ def test_a_start_that_fails_ends_run(place: Place) -> None:
     run(scenario())
 
 
+@pytest.mark.steady_clock
 def test_an_unreachable_server_is_found_out_by_run(recwarn: pytest.WarningsRecorder) -> None:
     worker = Worker(NOWHERE, connect_retries=0, timeout=0.5)
     worker.subscriber(group="crm")(_nothing)
@@ -275,6 +270,7 @@ def test_stop_while_no_node_answers() -> None:
     run(scenario())
 
 
+@pytest.mark.steady_clock
 @pytest.mark.cluster
 @pytest.mark.parametrize("times", [1, 2])
 def test_stop_during_an_outage(times: int, caplog: pytest.LogCaptureFixture) -> None:
@@ -303,6 +299,7 @@ def test_stop_during_an_outage(times: int, caplog: pytest.LogCaptureFixture) -> 
     assert "to its group, its lease ends in" in caplog.text
 
 
+@pytest.mark.steady_clock
 @posix
 @pytest.mark.cluster
 @pytest.mark.parametrize("times", [1, 2])
@@ -366,6 +363,7 @@ def test_a_second_stop_does_not_wait_for_calls_to_time_out(when: str) -> None:
         run(scenario(cluster))
 
 
+@pytest.mark.steady_clock
 @posix
 @pytest.mark.cluster
 def test_a_second_stop_does_not_lose_what_publish_soon_has() -> None:
@@ -412,6 +410,7 @@ async def _nothing(payload: Any) -> None:
     pass
 
 
+@pytest.mark.virtual_time
 def test_a_shutdown_hook_that_hangs_ends_with_the_grace(
     embedded_place: Place, caplog: pytest.LogCaptureFixture
 ) -> None:

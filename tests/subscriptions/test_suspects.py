@@ -319,9 +319,10 @@ def test_hundreds_of_held_messages_survive_three_that_crash(place, tmp_path):
                 try:
 
                     async def is_over(child=child):
+                        await asyncio.sleep(0.1)  # Constant counting would slow down the child.
                         return not child.process.is_alive() or not (await queue.stats()).messages
 
-                    await until(is_over, "a crash or the end", 2 * SECONDS)
+                    await until(is_over, "a crash or the end", 5 * SECONDS)
                     deaths += not child.process.is_alive()
                 finally:
                     child.close()
@@ -329,7 +330,7 @@ def test_hundreds_of_held_messages_survive_three_that_crash(place, tmp_path):
             assert [letter.event for letter in await queue.dead_letters()] == ["poison"] * 3
             assert 3 <= deaths <= 9
 
-    run(scenario(), 240)
+    run(scenario(), 900)
     begun = [line.split()[1:] for line in lines(tmp_path) if line.startswith("begins") and "poison" not in line]
     assert len({tuple(one) for one in begun}) == len(begun), "an attempt was repeated"
     for group in range(600):

@@ -32,7 +32,7 @@ from rqfast import (
     Token,
     Worker,
 )
-from tests.support.place import Place, run, serving, until
+from tests.support.place import Place, block_for_a_renewal, run, serving, until
 from tests.support.views import Clock, queue_name
 
 FULL = """
@@ -413,6 +413,7 @@ def test_a_row_whose_ack_is_refused_fails_alone_and_moves_out_at_the_cap(tables:
     run(scenario())
 
 
+@pytest.mark.virtual_time
 @pytest.mark.slow
 def test_a_row_whose_dead_letter_is_refused_stays_until_it_is_taken(
     tables: Tables, caplog: pytest.LogCaptureFixture
@@ -527,16 +528,17 @@ def test_a_missing_index_is_told_with_the_statement_that_makes_it(
 @pytest.mark.slow
 @pytest.mark.parametrize("ddl", [FULL, BARE], ids=["token", "no token"])
 def test_a_handler_that_blocks_the_loop_for_three_leases_keeps_its_row(tables: Tables, ddl: str) -> None:
-    import time
+    clock = Clock()
 
     async def scenario() -> None:
         attempts: list[int] = []
-        worker = tables.worker(ddl, visibility=0.5, concurrency=2)
+        worker = tables.worker(ddl, visibility=0.5, concurrency=2, clock=clock)
 
         @worker.subscriber(tables.full() if ddl is FULL else tables.bare(fifo_group="target"))
         async def handle(payload: int, ctx: Context) -> None:
             attempts.append(ctx.attempt)
-            time.sleep(1.6)  # noqa: ASYNC251 - what must not be done
+            for _ in range(5):
+                block_for_a_renewal(clock, ctx)
 
         async with serving(worker):
             tables.insert({"target": "a", "payload": "1"})

@@ -33,7 +33,7 @@ Auth = tuple[str, str]
 # Returns more flags for a node with this HTTP port and this Raft port.
 Advertise = Callable[[int, int], list[str]]
 
-START_SECONDS = 30.0
+START_SECONDS = 60.0
 MEMORY_BYTES = 6 << 30  # address space, so that a faulty server cannot use up the machine's memory
 NO_SERVER = "no rqlited: put it on PATH or name it in RQFAST_RQLITED"
 
@@ -77,7 +77,7 @@ def run_servers_on(cores: set[int]) -> None:
 
 
 def wait_until(
-    what: str | Callable[[], str], look: Callable[[], T | None], timeout: float = 15.0, every: float = 0.02
+    what: str | Callable[[], str], look: Callable[[], T | None], timeout: float = START_SECONDS, every: float = 0.02
 ) -> T:
     """Call `look` until it returns something true. The error message names `what`."""
     end = time.monotonic() + timeout
@@ -316,7 +316,9 @@ class Node:
     def url(self) -> str:
         return f"{'https' if self.tls else 'http'}://127.0.0.1:{self.http_port}"
 
-    def request(self, method: str, path: str, body: bytes | None = None, *, timeout: float = 15.0) -> tuple[int, bytes]:
+    def request(
+        self, method: str, path: str, body: bytes | None = None, *, timeout: float = START_SECONDS
+    ) -> tuple[int, bytes]:
         """Send a request to this node. Return status and body."""
         if self._context is not None:
             connection: http.client.HTTPConnection = http.client.HTTPSConnection(

@@ -11,7 +11,6 @@ import tempfile
 from types import TracebackType
 from typing import Self
 
-from rqfast.backends.base import Backend
 from rqfast.backends.hub.client import read_status
 from rqfast.dispatch.threads.loop_thread import LoopThread
 from rqfast.hub.server import Hub
@@ -28,6 +27,10 @@ class HubUnderTest:
         self._folder = tempfile.mkdtemp(prefix="rqfast-hub-")
         self.path = f"{self._folder}/hub.sock"
         self.address = f"unix:{self.path}"
+
+    def make_hub(self, **options: object) -> Hub:
+        """Return a hub that has not started."""
+        return Hub(self.path, lambda queue: make_backend(self.url, queue=queue, create=False, hub=False, **options))
 
     def close(self) -> None:
         """Stop the hub."""
@@ -48,11 +51,8 @@ class HubInThread(HubUnderTest):
     def __init__(self, url: str) -> None:
         super().__init__(url)
         self._thread = LoopThread()
-        self.hub = Hub(self.path, self._open_backend)
+        self.hub = self.make_hub()
         self._thread.run(self.hub.start())
-
-    def _open_backend(self, queue: str | None) -> Backend:
-        return make_backend(self.url, queue=queue, create=False, hub=False)
 
     def close(self) -> None:
         self._thread.run(self.hub.close())

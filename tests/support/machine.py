@@ -1,6 +1,7 @@
 """Virtual time. One thread runs the event loops of all processes, and the clock jumps to the next event.
 
-This replaces clocks, threads and the way to the database for the whole interpreter, so it needs a process of its own.
+This replaces clocks, threads and the way to the database for the whole interpreter. So a simulation has a process of
+its own, and `virtual_time.py` puts everything back after a test.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import contextlib
 import contextvars
 import heapq
 import itertools
+import math
 import threading
 import time
 from functools import partial
@@ -36,26 +38,34 @@ REQUEST_TIMEOUT = 5.0
 class Machine:
     """The clock, and the network to the database. `reply` is the longest round trip, in seconds."""
 
-    def __init__(self, dice, reply):
+    def __init__(self, dice, reply, *, now=0.0, epoch=EPOCH, replace=setattr):
         self.dice, self.reply = dice, reply
-        self.now = self.down_until = 0.0
+        self.now = self.down_until = now
         self.errors = []
         self._events = []
         self._numbers = itertools.count()
-        time.monotonic, time.time = lambda: self.now, lambda: EPOCH + self.now
-        lease_renewal.LoopThread = _loop_thread
-        threads.DaemonThreadPool.run = lambda pool, work: HandlerThread(pool.loop, work).future
+        replace(time, "monotonic", lambda: self.now)
+        replace(time, "time", lambda: epoch + self.now)
+        replace(lease_renewal, "LoopThread", _loop_thread)
+        replace(threads.DaemonThreadPool, "run", lambda pool, work: HandlerThread(pool.loop, work).future)
         # As on a cluster, only polls find what other processes have done.
-        SqliteBackend.wake_on_commit = lambda *_: contextlib.nullcontext()
+        replace(SqliteBackend, "wake_on_commit", lambda *_: contextlib.nullcontext())
 
     def at(self, moment, function, *arguments):
         heapq.heappush(self._events, (moment, next(self._numbers), function, arguments))
 
+    @property
+    def next_moment(self):
+        return self._events[0][0] if self._events else math.inf
+
+    def step(self):
+        moment, _, function, arguments = heapq.heappop(self._events)
+        self.now = max(self.now, moment) + STEP
+        function(*arguments)
+
     def run_until(self, end):
-        while self._events and self._events[0][0] < end:
-            moment, _, function, arguments = heapq.heappop(self._events)
-            self.now = max(self.now, moment) + STEP
-            function(*arguments)
+        while self.next_moment < end:
+            self.step()
         self.now = max(self.now, end)
 
     def send(self, work, future):
@@ -99,8 +109,10 @@ class Loop(asyncio.BaseEventLoop):
         if self.process.is_alive and not handle.cancelled():
             notify._waiting = self.process.waiting_claims
             asyncio._set_running_loop(self)
-            handle._run()
-            asyncio._set_running_loop(None)
+            try:
+                handle._run()
+            finally:
+                asyncio._set_running_loop(None)
             # The scenario's own publishes come from another process, so they wake nobody.
             notify._waiting = {}
 
@@ -144,7 +156,7 @@ class HandlerThread(threading.Thread):
 
 def _loop_thread():
     loop = asyncio.get_running_loop()
-    return SimpleNamespace(loop=Loop(loop.machine, loop.process), stop=lambda: None)
+    return SimpleNamespace(loop=type(loop)(loop.machine, loop.process), stop=lambda: None)
 
 
 def _result_of(work):

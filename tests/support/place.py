@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
-from rqfast import Worker, connect_async
+from rqfast import Context, Worker, connect_async
 from rqfast.sql.names import quote, table_names
-from tests.support.views import Database, Row, queue_name
+from tests.support.views import Clock, Database, Row, long_timeout, queue_name
 
-SECONDS = 30.0
+SECONDS = 60.0
+GRACE = 30.0
 
 
 class Place:
@@ -20,14 +22,15 @@ class Place:
 
     def __init__(self, engine: str, database: Database) -> None:
         self.engine, self.database, self.url, self.queue = engine, database, database.url, queue_name()
+        self.options = {"queue": self.queue, **long_timeout(self.url)}
 
     def worker(self, **options: Any) -> Worker:
         """A worker of this queue."""
-        return Worker(self.url, **{"queue": self.queue, "grace": 5, "max_poll": 0.1, **options})
+        return Worker(self.url, **{**self.options, "grace": GRACE, "max_poll": 0.1, **options})
 
     def connect(self, **options: Any) -> Any:
         """An async transport of this queue."""
-        return connect_async(self.url, queue=self.queue, **options)
+        return connect_async(self.url, **self.options | options)
 
     def sql(self, statement: str, *params: object) -> list[Row]:
         """Read by plain SQL."""
@@ -87,7 +90,7 @@ async def until(condition: Callable[[], Any], what: str, seconds: float = SECOND
         await asyncio.sleep(0.005)
 
 
-def run(scenario: Awaitable[Any], seconds: float = 90.0) -> Any:
+def run(scenario: Awaitable[Any], seconds: float = 240.0) -> Any:
     """Run a coroutine with a timeout."""
 
     async def bounded() -> Any:
@@ -95,3 +98,13 @@ def run(scenario: Awaitable[Any], seconds: float = 90.0) -> Any:
             return await scenario
 
     return asyncio.run(bounded())
+
+
+def block_for_a_renewal(clock: Clock, ctx: Context, is_busy: bool = False) -> None:
+    """Let over half of the lease pass on a manual clock. Then block this thread until the lease was extended."""
+    clock.advance(0.6 * (left := ctx.remaining()))
+    end = time.monotonic() + SECONDS
+    while ctx.remaining() < left / 2:
+        assert time.monotonic() < end, f"waited {SECONDS:g} s for an extension"
+        if not is_busy:
+            time.sleep(0.005)

@@ -11,7 +11,6 @@ import collections
 import contextlib
 import enum
 import re
-import socket
 import ssl
 import threading
 import time
@@ -22,11 +21,13 @@ from typing import Any, Self, TypedDict, TypeVar, Unpack
 from urllib.parse import urlsplit
 
 from tests.support.cluster import Cluster, Node
+from tests.support.ports import WINDOWS_REFUSAL_SECONDS, Port, refuses_at_once
 
 T = TypeVar("T")
 Headers = list[tuple[str, str]]
 Change = Callable[[bytes], bytes]
 
+SECONDS = 60.0
 MAX_HEAD = 1 << 20
 _REWRITTEN = re.compile(r"/(nodes|status|leader)\b")
 
@@ -107,7 +108,7 @@ class Rule:
     hits: list[Exchange] = field(default_factory=list)
     released: asyncio.Event = field(default_factory=asyncio.Event)
 
-    def wait(self, n: int = 1, timeout: float = 15.0) -> list[Exchange]:
+    def wait(self, n: int = 1, timeout: float = SECONDS) -> list[Exchange]:
         """Wait until the rule has acted on `n` exchanges. For a cut after delivery, wait until it has cut."""
         self.proxy.wait_for(lambda: len(self.hits) >= n, f"{n} x '{self.fault.value}'", timeout)
         return list(self.hits)
@@ -121,7 +122,7 @@ class Rule:
         with self.proxy.lock, contextlib.suppress(ValueError):
             self.proxy.rules.remove(self)
 
-    def deliver(self, timeout: float = 15.0) -> list[Exchange]:
+    def deliver(self, timeout: float = SECONDS) -> list[Exchange]:
         """Deliver the requests held by `hold_request` on a new connection. Return them with the server's answers."""
         self.wait(timeout=timeout)
         return self.proxy.call(self.proxy.deliver_held(self), timeout)
@@ -133,9 +134,18 @@ class Proxy:
     The oldest rule that matches and is not used up acts. All rules take `match` (a predicate on the exchange,
     by default `is_write`), `count` (None for no limit) and `skip`.
     `remember` is the number of exchanges to keep. With `context`, clients use TLS, as with a load balancer.
+    `on` is the port to listen on, by default a new one.
     """
 
-    def __init__(self, host: str, port: int, *, remember: int = 20_000, context: ssl.SSLContext | None = None) -> None:
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        *,
+        remember: int = 20_000,
+        context: ssl.SSLContext | None = None,
+        on: Port | None = None,
+    ) -> None:
         self.upstream = (host, port)
         self.context = context
         self.addresses: dict[str, str] = {}  # "host:port" -> "host:port", replaced in the servers' replies
@@ -146,11 +156,11 @@ class Proxy:
         self._numbers = 0
         self._busy: dict[asyncio.StreamWriter, bool] = {}
         self._server: asyncio.Server | None = None
-        self._waiting: list[socket.socket] = []
-        self._loop = asyncio.new_event_loop()
+        # The default loop of Windows has no `remove_reader`.
+        self._loop = asyncio.SelectorEventLoop()
         self._thread = threading.Thread(target=self._run, name="fault-proxy", daemon=True)
-        self._socket = self._bind(0)
-        self.port: int = self._socket.getsockname()[1]
+        self._port = on or Port()
+        self.port: int = self._port.number
 
     # -- life ------------------------------------------------------------------------------------------
 
@@ -160,12 +170,15 @@ class Proxy:
 
     def start(self) -> Self:
         self._thread.start()
-        self.up()
+        self.call(self._listen())
         return self
 
     def up(self) -> None:
-        """Accept connections."""
+        """Accept connections. Where refusals come late, also wait for those that are still under way."""
+        is_late = self._server is None and not refuses_at_once()
         self.call(self._listen())
+        if is_late:
+            time.sleep(WINDOWS_REFUSAL_SECONDS)
 
     def down(self) -> None:
         """Close all connections and refuse new ones."""
@@ -189,8 +202,7 @@ class Proxy:
             self.call(self._deafen())
             self._loop.call_soon_threadsafe(self._loop.stop)
             self._thread.join(15)
-        self._forget_waiting()
-        self._socket.close()
+        self._port.close()
 
     def __enter__(self) -> Self:
         return self.start()
@@ -290,19 +302,19 @@ class Proxy:
         with self.lock:
             return [exchange for exchange in self.exchanges if match(exchange)]
 
-    def wait_for(self, look: Callable[[], bool], what: str, timeout: float = 15.0) -> None:
+    def wait_for(self, look: Callable[[], bool], what: str, timeout: float = SECONDS) -> None:
         """Wait until `look` returns True. It is called after every step of an exchange."""
         with self._changed:
             if not self._changed.wait_for(look, timeout):
                 last = "\n".join(map(repr, list(self.exchanges)[-10:]))
                 raise ProxyError(f"waited {timeout:g} s for {what}; last exchanges:\n{last}")
 
-    def wait_seen(self, match: Match = is_write, n: int = 1, timeout: float = 15.0) -> list[Exchange]:
+    def wait_seen(self, match: Match = is_write, n: int = 1, timeout: float = SECONDS) -> list[Exchange]:
         """Wait until `n` matching requests have arrived."""
         self.wait_for(lambda: sum(map(match, self.exchanges)) >= n, f"{n} matching requests", timeout)
         return self.seen(match)
 
-    def wait_quiet(self, seconds: float = 0.2, timeout: float = 15.0) -> None:
+    def wait_quiet(self, seconds: float = 0.2, timeout: float = SECONDS) -> None:
         """Wait until no request has arrived for `seconds`, before a test counts the requests of an idle client."""
         end = time.monotonic() + timeout
         while time.monotonic() < end:
@@ -311,7 +323,7 @@ class Proxy:
                     return
         raise ProxyError(f"waited {timeout:g} s for {seconds:g} s without a request")
 
-    def call(self, step: Coroutine[Any, Any, T], timeout: float = 15.0) -> T:
+    def call(self, step: Coroutine[Any, Any, T], timeout: float = SECONDS) -> T:
         """Run `step` on the proxy's loop and wait for it."""
         return asyncio.run_coroutine_threadsafe(step, self._loop).result(timeout)
 
@@ -332,45 +344,29 @@ class Proxy:
             self._loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
             self._loop.close()
 
-    def _bind(self, port: int) -> socket.socket:
-        bound = socket.socket()
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        bound.bind(("127.0.0.1", port))
-        return bound
-
     async def _listen(self) -> None:
-        self._forget_waiting()
+        self._port.refuse()
         if self._server is None:
             self._server = await asyncio.start_server(
-                self._connection, sock=self._socket, limit=MAX_HEAD, ssl=self.context
+                self._connection, sock=self._port.bind(), limit=MAX_HEAD, ssl=self.context
             )
 
-    async def _deafen(self) -> None:
+    async def _stop_listening(self) -> None:
+        self._port.refuse()
         if self._server is not None:
             # asyncio does not close a connection that it accepts just before the server closes.
-            self._loop.remove_reader(self._socket)
+            self._loop.remove_reader(self._server.sockets[0])
             await asyncio.sleep(0)
             self._server.close()
             self._server = None
-            self._socket = self._bind(self.port)  # keeps the port, but refuses connections because it does not listen
+
+    async def _deafen(self) -> None:
+        await self._stop_listening()
         await self._cut(idle_only=False)
 
     async def _vanish(self) -> None:
-        assert self._server is not None
-        self._server.close()
-        self._server = None
-        self._socket = self._bind(self.port)
-        self._socket.listen(0)
-        # The kernel drops packets for a port whose queue of unaccepted connections is full.
-        for _ in range(3):
-            waiting = socket.socket()
-            waiting.setblocking(False)
-            waiting.connect_ex(("127.0.0.1", self.port))
-            self._waiting.append(waiting)
-
-    def _forget_waiting(self) -> None:
-        while self._waiting:
-            self._waiting.pop().close()
+        await self._stop_listening()
+        self._port.ignore()
 
     async def _cut(self, idle_only: bool) -> int:
         chosen = [writer for writer, busy in self._busy.items() if not (busy and idle_only)]
@@ -389,6 +385,7 @@ class Proxy:
                 self._busy[writer] = True
                 method, path, _ = head[0].split(" ", 2)
                 exchange = Exchange(0, method, path, head[1], await _read_body(reader, head[1], to_end=False))
+                self._restore_host(exchange)
                 if not await self._act(exchange, self._take(exchange), server, writer):
                     break
                 self._busy[writer] = False
@@ -398,6 +395,11 @@ class Proxy:
             del self._busy[writer]
             server.close()
             writer.transport.abort()
+
+    def _restore_host(self, exchange: Exchange) -> None:
+        """Address the server as it knows itself. The dev server refuses other names."""
+        real = {shown: address for address, shown in self.addresses.items()}
+        exchange.headers = [(k, real.get(v, v) if k.lower() == "host" else v) for k, v in exchange.headers]
 
     def _take(self, exchange: Exchange) -> Rule | None:
         """Record the exchange and return the rule that acts on it."""

@@ -1,5 +1,6 @@
 """A test clock that limits how long a call may wait, however busy the machine is."""
 
+import math
 import threading
 import time
 from contextlib import contextmanager
@@ -39,3 +40,19 @@ def within(seconds):
             has_ended.set()
             ticking.join()
     assert not is_stuck.is_set(), f"it waited for more than {seconds:g} s on the test clock"
+
+
+@contextmanager
+def steady_clock():
+    """Keep stalls of this process out of its timeouts and sleeps. Unlike virtual time, this works with threads."""
+
+    def sleep(seconds):
+        end = time.monotonic() + seconds
+        real_sleep(seconds)
+        while (left := end - time.monotonic()) > TICK:
+            real_sleep(left)
+
+    real_sleep = time.sleep
+    with within(math.inf), pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "sleep", sleep)
+        yield

@@ -26,6 +26,11 @@ Row: TypeAlias = tuple[Any, ...]
 CALL_SECONDS = 60.0
 
 
+def long_timeout(url: str) -> dict[str, Any]:
+    """Return the option that lets calls outlast a busy machine. A test of a timeout passes its own."""
+    return {"timeout" if url.startswith("http") else "busy_timeout": CALL_SECONDS}
+
+
 class Clock:
     """A manual clock. Pass it as `q.open(clock=clock)`."""
 
@@ -65,7 +70,7 @@ class QueueUnderTest:
     def __init__(self, engine: str, colour: str, database: Database, queue: str | None) -> None:
         self.engine, self.colour, self.database, self.queue = engine, colour, database, queue
         self.url = database.url
-        self.options: dict[str, Any] = {} if queue is None else {"queue": queue}
+        self.options: dict[str, Any] = long_timeout(self.url) | ({} if queue is None else {"queue": queue})
         self._views: list[View] = []
         self._queues: list[str | None] = [queue]
 
@@ -78,10 +83,6 @@ class QueueUnderTest:
         view = open_address(self.address, **options)
         self._views.append(view)
         return view
-
-    def wait_patiently(self) -> None:
-        """Give later views a long timeout. Use it if calls need seconds of CPU, and the test is not about timeouts."""
-        self.options["busy_timeout" if self.engine == "embedded" else "timeout"] = CALL_SECONDS
 
     @property
     def address(self) -> Address:

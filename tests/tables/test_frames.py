@@ -119,6 +119,7 @@ def test_each_type_has_one_form(name, form):
     assert f"[{','.join(cells(form(table)))}]" == "[null," + expected[1:]
 
 
+@pytest.mark.slow
 @each_form
 def test_a_large_table_equals_its_rows(form):
     dice = random.Random(1)

@@ -21,6 +21,7 @@ import pytest
 
 from tests.support import cluster as cluster_kit
 from tests.support.cluster import Cluster, Node, make_certificate, wait_until
+from tests.support.ports import NOWHERE
 from tests.support.proxy import ProxiedCluster, Proxy, contains
 
 pytestmark = pytest.mark.cluster
@@ -273,7 +274,7 @@ def test_stall(proxy: Proxy, one_node: Cluster, delivered: bool) -> None:
 
 def test_answers_of_its_own(proxy: Proxy, one_node: Cluster) -> None:
     proxy.answer(503, b"leader not found")
-    proxy.answer(301, headers=[("Location", "http://127.0.0.1:1/db/execute")])
+    proxy.answer(301, headers=[("Location", f"{NOWHERE}/db/execute")])
     proxy.answer(200, b"garbage", delivered=True)
     assert insert(proxy, "a") == (503, b"leader not found")
     assert insert(proxy, "b") == (301, b"")

@@ -38,6 +38,7 @@ def run(folder, *arguments, variables, command=COMMAND, stdin=b"", status=0):
     return (done.stdout + done.stderr).decode()
 
 
+@pytest.mark.slow
 def test_arguments_are_stored_as_they_are(tmp_path):
     sent = {"report-?": "pay $$5, 100%% sure, %CUSTOMER% $CUSTOMER", "~": "*"}
     (tmp_path / "report-1").touch()
@@ -48,6 +49,7 @@ def test_arguments_are_stored_as_they_are(tmp_path):
         assert {lease.group_id: lease.event for lease in queue.claim_many(limit=5)} == sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("locale", LOCALES)
 def test_arguments_files_and_output_are_utf8(tmp_path, locale):
     def command(*arguments, **options):

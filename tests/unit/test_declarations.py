@@ -15,8 +15,7 @@ import pytest
 import rqfast
 from rqfast import Ack, ConfigError, Context, Dead, Exponential, Retry, Subscription, Worker
 from rqfast.worker.payloads.payloads import decoder_of
-
-NOWHERE = "http://127.0.0.1:1"
+from tests.support.ports import NOWHERE
 
 
 def handle(payload: dict[str, int], ctx: Context) -> None:

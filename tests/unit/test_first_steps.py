@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import socket
 import sys
 from pathlib import Path
 from types import MappingProxyType
@@ -10,7 +11,8 @@ from types import MappingProxyType
 import pytest
 
 import rqfast
-from tests.support.devserver import DevServer
+from tests.support.ports import NOWHERE, refusal
+from tests.support.time_limit import within
 
 
 @pytest.mark.parametrize(
@@ -35,12 +37,14 @@ def test_an_address_without_a_scheme_makes_no_file(
         rqfast.connect(name).close()
 
 
-def test_unavailable_tells_why_for_each_node() -> None:
-    with DevServer() as server:
-        gone = server.url
-    with pytest.raises(rqfast.Unavailable) as caught:
-        rqfast.connect(f"{gone},nohost.invalid:4001", timeout=0.5, connect_retries=1, retry_delay=0.1)
-    assert re.search(rf"{re.escape(gone)} \(.+\), http://nohost\.invalid:4001 \(.+\)", str(caught.value)), caught.value
+def test_unavailable_tells_why_for_each_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    def unknown(*_: object, **__: object) -> None:
+        raise socket.gaierror(socket.EAI_NONAME, "no such name")
+
+    reasons = f"{NOWHERE} ({refusal()}), http://unknown.test:4001 (no connection: no such name)"
+    monkeypatch.setattr(socket, "getaddrinfo", unknown)
+    with within(10), pytest.raises(rqfast.Unavailable, match=re.escape(reasons)):
+        rqfast.connect(f"{NOWHERE},unknown.test:4001", connect_retries=2)
 
 
 def test_headers_may_be_any_mapping() -> None:

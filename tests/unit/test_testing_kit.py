@@ -33,16 +33,15 @@ from rqfast import (
 )
 from rqfast.testing import BlockingTest, Clock, Handled, TestWorker
 from rqfast.transport.user_sql import Database
+from tests.support.ports import NOWHERE
 from tests.support.script import run_python
 
 pytest_plugins = ["rqfast.testing.plugin"]
 
-NOBODY = "http://nobody.invalid:4001"  # tests of handlers never connect
-
 
 def service(outcomes: dict[Any, Any] | None = None, **options: Any) -> Worker:
     """Return a worker whose handler returns `outcomes[payload]` at the first attempt, otherwise Ack."""
-    worker = Worker(NOBODY, name="crm-sync")
+    worker = Worker(NOWHERE, name="crm-sync")
 
     @worker.subscriber(prefix="crm", name="sync", **options)
     async def sync(change: Any, ctx: Context) -> Any:
@@ -69,7 +68,7 @@ def test_a_plain_test(test_worker: Any) -> None:
 
 
 def test_a_waiting_message_gets_a_new_payload(test_worker: Any) -> None:
-    worker = Worker(NOBODY)
+    worker = Worker(NOWHERE)
     seen: list[tuple[int, int]] = []
 
     @worker.subscriber(max_attempts=1, dead_letter=True)
@@ -95,7 +94,7 @@ def test_an_async_test() -> None:
 
 
 def test_plain_handlers_and_batches_and_handlers_that_change_what_they_get() -> None:
-    worker = Worker(NOBODY)
+    worker = Worker(NOWHERE)
     threads: list[int] = []
 
     @worker.subscriber(group="plain")
@@ -118,7 +117,7 @@ def test_plain_handlers_and_batches_and_handlers_that_change_what_they_get() -> 
 
 def test_deliveries_stand_in_the_order_in_which_they_began() -> None:
     async def scenario() -> None:
-        worker = Worker(NOBODY)
+        worker = Worker(NOWHERE)
         go, at_work = asyncio.Event(), asyncio.Event()
 
         @worker.subscriber()
@@ -140,7 +139,7 @@ def test_deliveries_stand_in_the_order_in_which_they_began() -> None:
 
 
 def test_what_a_handler_sends_on() -> None:
-    worker = Worker(NOBODY)
+    worker = Worker(NOWHERE)
 
     @worker.subscriber(group="orders")
     async def order(number: int) -> Ack:
@@ -205,7 +204,7 @@ def test_a_delayed_message(name: str) -> None:
 
 
 def test_the_clock_stops_at_each_retry_on_the_way() -> None:
-    worker = Worker(NOBODY)
+    worker = Worker(NOWHERE)
     seen: list[float] = []
 
     @worker.subscriber(group="crm", max_attempts=5, dead_letter=True, backoff=Exponential(first=10, factor=2, jitter=0))
@@ -245,7 +244,7 @@ def test_the_lease_of_a_worker_that_crashed() -> None:
 
 def test_a_handler_at_work_keeps_its_lease_while_the_clock_moves() -> None:
     async def scenario() -> None:
-        worker = Worker(NOBODY, visibility=30)
+        worker = Worker(NOWHERE, visibility=30)
         go, at_work = asyncio.Event(), asyncio.Event()
 
         @worker.subscriber(group="crm")
@@ -270,7 +269,7 @@ def test_a_handler_at_work_keeps_its_lease_while_the_clock_moves() -> None:
 @pytest.mark.slow
 def test_a_handler_whose_lease_is_lost_is_cancelled() -> None:
     async def scenario() -> None:
-        worker = Worker(NOBODY, visibility=30, concurrency=2)
+        worker = Worker(NOWHERE, visibility=30, concurrency=2)
         cancelled: list[bool] = []
         at_work = asyncio.Event()
 
@@ -300,7 +299,7 @@ def test_a_handler_whose_lease_is_lost_is_cancelled() -> None:
 
 
 def test_hooks_run_and_handlers_write_into_the_database() -> None:
-    worker = Worker(NOBODY)
+    worker = Worker(NOWHERE)
     stopped: list[list[list[Any]]] = []
 
     @worker.on_startup
@@ -341,7 +340,7 @@ def test_the_worker_is_not_changed_and_serves_many_tests() -> None:
 
 
 def test_what_is_about_the_queue_is_that_of_the_worker() -> None:
-    worker = Worker(NOBODY, queue="orders", timeout=3, encode=lambda event: f'"{event}!"')
+    worker = Worker(NOWHERE, queue="orders", timeout=3, encode=lambda event: f'"{event}!"')
     seen: list[str] = []
     worker.subscriber()(seen.append)
     with TestWorker(worker) as test:
@@ -379,7 +378,7 @@ class JobWithText(Job):
 @pytest.mark.filterwarnings("default")
 @pytest.mark.parametrize("row", [Job, JobWithText])
 def test_a_table(row: type) -> None:
-    worker = Worker(NOBODY)
+    worker = Worker(NOWHERE)
     jobs = Inbox(row, table="jobs")
     outcomes = {"retrying": Retry(delay=60), "later": RetryAfter(90)}
 
@@ -415,9 +414,10 @@ def test_a_table(row: type) -> None:
 # -- errors -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.steady_clock
 def test_a_handler_that_never_ends() -> None:
     async def scenario() -> None:
-        worker = Worker(NOBODY, grace=0)
+        worker = Worker(NOWHERE, grace=0)
 
         @worker.subscriber(group="crm")
         async def sync(change: int) -> None:
@@ -433,7 +433,7 @@ def test_a_handler_that_never_ends() -> None:
 
 
 def test_a_handler_that_always_fails_and_has_no_cap() -> None:
-    worker = Worker(NOBODY)
+    worker = Worker(NOWHERE)
 
     @worker.subscriber(group="crm", backoff=0)
     async def sync(change: int) -> None:
@@ -461,6 +461,7 @@ def test_what_stops_the_start_is_raised() -> None:
             pass
 
 
+@pytest.mark.steady_clock
 def test_a_start_that_hangs() -> None:
     worker = service()
 
@@ -473,7 +474,7 @@ def test_a_start_that_hangs() -> None:
 
 
 def test_a_worker_that_is_stopped_meanwhile() -> None:
-    worker = Worker(NOBODY, grace=0)
+    worker = Worker(NOWHERE, grace=0)
 
     @worker.subscriber(group="crm")
     async def sync(change: int) -> None:
@@ -534,11 +535,11 @@ def test_what_is_no_worker() -> None:
 
 # -- the fixture ------------------------------------------------------------------------------------------
 
-MODULE = """
+MODULE = f"""
 from rqfast import Worker
 
 pytest_plugins = ["rqfast.testing.plugin"]
-worker = Worker("http://nobody.invalid:4001")
+worker = Worker("{NOWHERE}")
 
 
 @worker.subscriber(group="crm")

@@ -14,6 +14,7 @@ from rqfast.verify.compare import Row, TableChecksums, advance, first_difference
 from rqfast.verify.nodes import have_same_index
 from rqfast.verify.report import NodeState, TableState
 from tests.support.command import call
+from tests.support.ports import NOWHERE
 
 COLUMNS = ["seq", "seq", "event", "due"]
 
@@ -123,7 +124,7 @@ def test_the_command(path: Path) -> None:
             ("--url", "q.db", "--queue", "other"),
             "queue 'other' is not in this database; queues that are: (default), orders",
         ),
-        (("--url", "http://127.0.0.1:9", "--wait", "1"), "no leader answered in time"),
+        (("--url", NOWHERE, "--wait", "1"), "no leader answered in time"),
         ((), "no database given: use --url or set RQFAST_URL"),
     ],
 )

@@ -83,6 +83,7 @@ def test_the_tiles_add_up_and_a_retry_ends_no_sleep(browse, queue, url):
         assert sum(tiles.values()) - tiles["dead"] == queue.stats().messages
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_a_handler_past_its_timeout_is_shown(browse, queue, url):
     worker, may_end = rqfast.Worker(url), threading.Event()
