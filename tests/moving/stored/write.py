@@ -3,7 +3,7 @@
     python tests/moving/stored/write.py tests/moving/stored/version-4.5.db.gz
 
 Add a file for each released version of the tables, and never write one again. The commits that wrote them:
-1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64, 4.1 60f7fc7, 4.5 c8c9c74, 4.6 a2bcef1, 4.7 f94c235.
+1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64, 4.1 60f7fc7, 4.5 c8c9c74, 4.6 a2bcef1, 4.7 f94c235, 4.8 aed4fd5.
 """
 
 from __future__ import annotations
