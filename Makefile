@@ -5,20 +5,24 @@ CORE = $(wildcard src/_core.pyx src/core/*.pxi)
 META = pyproject.toml setup.py
 # Extra arguments for the program: make unit ARGS="-k claim -x"
 ARGS =
+# setup.py keeps each build of the core here, so that all targets share it.
+export RQFAST_BUILDS ?= $(CURDIR)/build/core
 
-.PHONY: help test test-windows test-arm check demo build unit contract model soak sanitize bench bench-short bench-against lint docs clean
+.PHONY: help test test-all test-stalls test-windows test-arm check demo build unit contract model soak sanitize bench bench-short bench-against lint docs clean
 
 help:
 	@echo 'make demo       20,000 messages through the queue, with a worker killed on the way'
-	@echo 'make test       all that must pass: wheel, checks, tests; RQFAST_ALL_TESTS=1 adds all combinations'
-	@echo 'make check      lint, types, and the quick tests of every package, without rqlited'
+	@echo 'make test       builds the wheel and runs the quick tests of every package'
+	@echo 'make test-all   all that must pass: make test, checks, other tests; RQFAST_ALL_TESTS=1 adds all combinations'
+	@echo 'make check      lint, types, and the quick tests on the source tree, without rqlited'
 	@echo 'make build      development environment in $(VENV), extension built in place'
 	@echo 'make unit       the tests in tests/unit'
 	@echo 'make contract   the rules of the queue on each engine; rqlited from PATH or RQFAST_RQLITED'
 	@echo 'make model      a million random steps against the model of the queue, and 500 simulations of workers'
 	@echo 'make soak       30 minutes of load while nodes, network and processes fail; ARGS="--minutes 5"'
 	@echo 'make sanitize   tests of the core built with -fsanitize=address,undefined (gcc or clang on Linux)'
-	@echo 'make test-windows   the tests of a wheel on Python for Windows, under Wine'
+	@echo 'make test-stalls    the quick tests and those of workers, paused for 0.7 s of every second'
+	@echo 'make test-windows   tests/unit and tests/contract on Python for Windows, under Wine'
 	@echo 'make test-arm       the tests of the core on aarch64, under qemu-user'
 	@echo 'make bench      all measurements, and docs/benchmarks.md from them; ARGS="--nodes 1": one node only'
 	@echo 'make bench-short    rqfast against the pure-Python transport, in about two minutes: pytest bench/'
@@ -28,10 +32,17 @@ help:
 	@echo 'make clean      removes what was built; $(VENV) stays'
 
 test:
+	@bash .ci/quick $(ARGS)
+
+test-all:
 	@bash .ci/run
 
+# Each process runs for less than a third of the time, so more of them share the cores.
+test-stalls:
+	@bash .ci/quick -p tests.support.stalls -m 'quick or workers' -n 12 -o timeout=1000 $(ARGS)
+
 check: build lint
-	@$(BIN)/python -m pytest -m 'not cluster and not slow' -n 2 --dist worksteal -q $(ARGS)
+	@$(BIN)/python -m pytest -m 'quick and not cluster' -n 3 --dist worksteal -q $(ARGS)
 
 demo: $(VENV)/.rqfast-demo
 	@$(BIN)/rqfast demo $(ARGS)
