@@ -1,4 +1,5 @@
 # Build the sdist first. The test jobs install it and run the tests that it contains.
+# CONTRIBUTING.md has the estimates behind the time limits.
 name: ci
 
 on:
@@ -48,7 +49,7 @@ jobs:
 
   checks:
     runs-on: ubuntu-latest
-    timeout-minutes: 15
+    timeout-minutes: 20
     permissions:
       contents: read
     steps:
@@ -63,19 +64,13 @@ jobs:
 
   embedded:
     needs: sdist
-    name: embedded, ${{ matrix.os }}, ${{ matrix.python }}
-    runs-on: ${{ matrix.os }}
-    timeout-minutes: 60
+    name: embedded, ${{ matrix.python }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-latest]
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
-        include:
-          - { os: macos-latest, python: "3.11" }
-          - { os: macos-latest, python: "3.15" }
-          - { os: windows-latest, python: "3.11" }
-          - { os: windows-latest, python: "3.15" }
     steps:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
@@ -86,12 +81,55 @@ jobs:
           path: dist
       - run: tar -xzf dist/*.tar.gz --strip-components=1
       - run: python -m pip install "$(echo dist/*.tar.gz)[cli,test]"
-      - run: python -m pytest
+      - run: python -m pytest -m alone
+      - run: python -m pytest -m 'not alone' -n 6 --dist worksteal
+
+  # Only these two folders are written for every system. Others import `resource`, or read /proc.
+  other-systems:
+    needs: sdist
+    name: embedded, ${{ matrix.os }}, ${{ matrix.python }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+        python: ["3.11", "3.15"]
+    steps:
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: ${{ matrix.python }}
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: sdist
+          path: dist
+      - run: tar -xzf dist/*.tar.gz --strip-components=1
+      - run: python -m pip install "pip>=25.1"
+      - run: python -m pip install "$(echo dist/*.tar.gz)[cli,schedules]" --group wheel-tests
+      - run: python -m pytest -m alone tests/unit tests/contract
+      - run: python -m pytest -m 'not alone' -n auto --dist worksteal tests/unit tests/contract
+
+  # These tests build earlier releases from git, so the jobs that have only the sdist skip them.
+  releases:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: "3.13"
+      - run: python -m pip install "setuptools>=80" "Cython>=3.3,<4" ".[cli,test,harel]"
+      - run: python -m pytest -n auto --dist worksteal tests/moving tests/released
 
   oldest-dependencies:
     needs: sdist
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: astral-sh/setup-uv@20cfd1bf945f4377ade1205e4dbc17946fc9a30d # v10.0.1
         with:
@@ -106,7 +144,8 @@ jobs:
       - run: .venv/bin/python .ci/requirements cli test > requirements.txt
       - run: uv pip install --resolution lowest-direct -r requirements.txt
       - run: uv pip install --no-deps dist/*.tar.gz
-      - run: .venv/bin/python -m pytest
+      - run: .venv/bin/python -m pytest -m alone
+      - run: .venv/bin/python -m pytest -m 'not alone' -n 6 --dist worksteal
         env:
           # A test then fails if the resolver has chosen a newer pandas, polars or pyarrow.
           RQFAST_OLDEST: "1"
@@ -133,7 +172,7 @@ jobs:
     needs: sdist
     name: cluster, rqlite ${{ matrix.rqlite }}
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
@@ -165,7 +204,8 @@ jobs:
       - run: python -m pip install "$(echo dist/*.tar.gz)[cli,test]"
       - name: Install the proxies that tests/fault/test_proxies.py starts
         run: sudo apt-get install -qy nginx haproxy
-      - run: python -m pytest -n 3 --dist worksteal
+      - run: python -m pytest -m alone
+      - run: python -m pytest -m 'not alone' -n 4 --dist worksteal
 
   # These tests mount small file systems, which only root can do. The other jobs skip them.
   full-disk:
@@ -205,7 +245,7 @@ jobs:
   # Branch rules only need to require this job.
   check:
     if: always()
-    needs: [sdist, checks, embedded, oldest-dependencies, audit, cluster, full-disk]
+    needs: [sdist, checks, embedded, other-systems, releases, oldest-dependencies, audit, cluster, full-disk]
     runs-on: ubuntu-latest
     timeout-minutes: 5
     steps:

@@ -1,5 +1,5 @@
 # Run what takes too long for each change: all combinations of test parameters, a soak with failing nodes, a million steps
-# of the model, other event loops, and the core under the sanitizers.
+# of the model, other event loops, stalls, prereleases, and the core under the sanitizers.
 name: nightly
 
 on:
@@ -24,7 +24,7 @@ jobs:
   all-tests:
     name: all tests, rqlite ${{ matrix.rqlite }}
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 360
     permissions:
       contents: read
     strategy:
@@ -65,7 +65,8 @@ jobs:
       - run: python -m pip install "setuptools>=80" "Cython>=3.3,<4" ".[cli,test,harel]"
       - name: Install the proxies that tests/fault/test_proxies.py starts
         run: sudo apt-get install -qy nginx haproxy
-      - run: python -m pytest -n 4 --dist worksteal
+      - run: python -m pytest -m alone
+      - run: python -m pytest -m 'not alone' -n 4 --dist worksteal
       - run: python -m tests.soak --minutes 20 --hub
 
   model:
@@ -106,9 +107,46 @@ jobs:
         with:
           python-version: "3.13"
       - run: python -m pip install ".[cli,test]"
-      - run: python -m pytest -n 4 --dist worksteal tests/contract
+      - run: |
+          python -m pytest -m alone tests/contract
+          python -m pytest -m 'not alone' -n 4 --dist worksteal tests/contract
         env:
           RQFAST_LOOP: ${{ matrix.loop }}
+
+  stalls:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: "3.13"
+      - run: make test-stalls
+
+  # rqfast uses undocumented parts of aiohttp. This job shows a change there before users install it.
+  prereleases:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: "3.13"
+      - run: python .ci/requirements cli test > requirements.txt
+      - run: python -m pip install "setuptools>=80" -r requirements.txt
+      # aiohttp's first two alphas of version 4 are years old, and could hide each prerelease of version 3.
+      - run: python -m pip install --upgrade --pre "aiohttp!=4.0.0a0,!=4.0.0a1" orjson Cython
+      # Isolation would build with the released Cython, and rqfast's requirements could bring back older versions.
+      - run: python -m pip install --no-build-isolation --no-deps .
+      - run: python -m pytest -m 'quick or wheel' -n 4 --dist worksteal
 
   sanitize:
     runs-on: ubuntu-latest

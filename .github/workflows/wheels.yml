@@ -53,7 +53,7 @@ jobs:
     needs: sdist
     name: wheels, ${{ matrix.os }}
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 90
+    timeout-minutes: 150
     strategy:
       fail-fast: false
       matrix:
@@ -90,4 +90,4 @@ jobs:
       - if: runner.os == 'Linux'
         run: |
           bash .ci/env .venv "$(echo wheelhouse/*cp315*manylinux*.whl)[cli,schedules]" --group wheel-tests
-          .venv/bin/python -m pytest -q -n auto tests/unit tests/contract
+          .venv/bin/python -m pytest -q -n auto --dist worksteal -m wheel tests/unit tests/contract
