@@ -80,9 +80,7 @@ def test_a_message_whose_lease_expired_in_a_stall_is_not_handled(place: Place, o
     clock = place.options["clock"] = Clock()
     worker, seen, taken = place.worker(visibility=1.5, concurrency=2), [], []
 
-    @worker.subscriber(**options)
-    async def handle(event: list, ctx) -> None:
-        [ctx] = ctx if "batch" in options else [ctx]
+    async def handle(event, ctx):
         seen.append(ctx.group)
         if seen == ["a"]:
             rival.release("b")
@@ -90,8 +88,12 @@ def test_a_message_whose_lease_expired_in_a_stall_is_not_handled(place: Place, o
             for _ in range(2):
                 block_for_a_renewal(clock, ctx)
 
+    async def handle_batch(events: list, contexts):
+        await handle(*events, *contexts)
+
+    worker.subscriber(**options)(handle_batch if "batch" in options else handle)
     with connect(place.url, **place.options) as rival:
-        rival.publish_many([("a", []), ("b", [])])
+        rival.publish_many([("a", 1), ("b", 1)])
         counts = run(worker.serve(burst=True))
         assert (seen, counts.acked, counts.failed) == (["a"], 1, 0)
         assert [(lease.group_id, lease.attempts) for lease in taken] == [("b", 2)]
