@@ -6,7 +6,6 @@ import math
 import re
 import tempfile
 from collections.abc import Iterator
-from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -184,24 +183,21 @@ def _writable(value: Any) -> bool:
     return True
 
 
-@cache
-def publish_lines(data: bytes) -> tuple[int, int]:
-    """Return the status of the command, and the messages in a new queue. Many examples have lines in common."""
-    with tempfile.TemporaryDirectory() as folder, rqfast.connect(url := f"{folder}/q.db") as queue:
-        ran = command.call("publish", "--url", url, "--format=jsonl", "--encoding=utf-8", stdin=b"\n" + data)
-        assert ran.status == 0 or re.search(r"line \d+", ran.err), ran.err
-        return ran.status, queue.stats().messages
-
-
 @settings(FUZZ, max_examples=size(80, 200))
 @given(st.lists(lines, max_size=5))
 def test_lines_are_published_up_to_the_first_that_is_none(given_lines: list[bytes]) -> None:
+    def publish(data: bytes) -> tuple[int, int]:
+        with tempfile.TemporaryDirectory() as folder, rqfast.connect(url := f"{folder}/q.db") as queue:
+            ran = command.call("publish", "--url", url, "--format=jsonl", "--encoding=utf-8", stdin=b"\n" + data)
+            assert ran.status == 0 or re.search(r"line \d+", ran.err), ran.err
+            return ran.status, queue.stats().messages
+
     # Equal deduplication ids would make the result of a line depend on the others.
     assume(sum(b"dedup_id" in line for line in given_lines) <= 1)
     status = count = 0
     for line in given_lines:
-        status, stored = publish_lines(line + b"\n")
+        status, stored = publish(line + b"\n")
         count += stored
         if status:
             break
-    assert publish_lines(b"".join(line + b"\n" for line in given_lines)) == (status, count)
+    assert publish(b"".join(line + b"\n" for line in given_lines)) == (status, count)
