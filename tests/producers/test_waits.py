@@ -205,11 +205,22 @@ def test_an_error_that_only_an_ended_wait_has_read_still_stops_the_group(site, r
 
 
 def test_the_group_continues_after_each_wait_has_raised_its_error(site, runner, producer):
+    async def end(outage):
+        # A wrapped future that gets its error before the wait has begun looks like that of an ended wait.
+        for _ in range(10):
+            await asyncio.sleep(0)
+        outage.close()
+
     async def main():
         queue = await producer()
         for name, way in WAYS.items():
-            with pytest.raises(StatementError):
-                await way(await queue.soon("g", "poison"))
+            with contextlib.ExitStack() as outage:
+                outage.enter_context(site.outage())
+                future = await queue.soon("g", "poison")
+                ending = asyncio.create_task(end(outage))
+                with pytest.raises(StatementError):
+                    await way(future)
+                await ending
             await (await queue.soon("g", name))
 
     site.refuse_poison()
