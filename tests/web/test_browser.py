@@ -55,7 +55,9 @@ Show: TypeAlias = Callable[..., "Page"]
 def browser() -> Iterator[Browser]:
     with sync_playwright() as playwright:
         # Chromium's own sandbox does not work for root, as in a container.
-        browser = playwright.chromium.launch(executable_path=BROWSER, args=["--no-sandbox"])
+        # Without the rule, it looks up the hosts of its own services.
+        flags = ["--no-sandbox", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
+        browser = playwright.chromium.launch(executable_path=BROWSER, args=flags)
         yield browser
         browser.close()
 
