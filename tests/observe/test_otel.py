@@ -188,7 +188,7 @@ def test_failures(spans: Spans) -> None:
     async def fails(event: Any) -> None:
         raise OSError("no disk")
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("g", 1, headers={"own": "x"})
         with pytest.raises(rqfast.InvalidMessage):
             test.publish("g", 1, headers={"own": float("nan")})
@@ -285,7 +285,7 @@ def test_metrics() -> None:
         if what == "fails":
             raise OSError("no")
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("group-1", "works")
         test.publish("group-2", "fails")
         with pytest.raises(rqfast.InvalidMessage):

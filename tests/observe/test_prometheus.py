@@ -51,7 +51,7 @@ def test_what_a_worker_does(registry: Any) -> None:
             raise OSError("no")
         return OUTCOMES.get(what, Ack()) if ctx.attempt == 1 else Ack()
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         for what in ("ack", "drop", "dead", "retry", "fails"):
             test.publish("g", what)
         test.publish("g", "later")
@@ -137,7 +137,7 @@ def test_groups_make_no_series(registry: Any) -> None:
     worker = rqfast.Worker(":memory:", hooks=[Metrics(registry)])
     worker.subscriber(name="sync")(lambda event: None)
     counts = []
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         for number in range(40):
             test.publish(f"group-{number}", number)
             counts.append(len(client.generate_latest(registry).splitlines()))

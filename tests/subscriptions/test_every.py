@@ -27,7 +27,7 @@ def test_a_handler_without_parameters_is_called_every_hour() -> None:
     async def clean_more() -> None:
         seen.append("async")
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.advance(timedelta(hours=4, minutes=30))
         assert sorted(seen) == ["async"] * 2 + ["plain"] * 4
         stored = [(one.name, one.group_id, one.worker) for one in test.transport.schedules()]
@@ -45,7 +45,7 @@ def test_a_run_has_its_payload_and_its_time() -> None:
         if len(seen) == 1:
             raise ValueError("the first attempt fails")
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         start = datetime.fromtimestamp(test.clock.now, UTC)
         test.advance(timedelta(days=1))
         day = f"{start.date() + timedelta(days=1)}"

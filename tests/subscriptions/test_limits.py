@@ -58,7 +58,7 @@ def test_the_clock_of_a_test_lets_groups_continue() -> None:
     def handle(event: int) -> None:
         handled.append(test.clock.now)
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.transport.limit("", rate=(2, 60))
         for n in range(5):
             test.publish(f"g{n}", n)

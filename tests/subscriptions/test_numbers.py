@@ -93,7 +93,7 @@ def test_handlers() -> None:
     async def row(card: Any) -> None:
         seen.append(card)
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("typed", Card(BIG))
         test.publish("dict", Card(BIG))
         test.publish(jobs, Card(BIG))
@@ -132,6 +132,6 @@ def test_a_group_for_dead_letters_gets_the_same_text() -> None:
     async def handle(order: Any) -> Dead:
         return Dead("no")
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("order", b"[0.1234567890123456789010]")
         assert test.transport.peek("failed")[0].raw == "[0.1234567890123456789010]"

@@ -194,7 +194,7 @@ def test_an_expired_message_of_a_batch_reaches_no_handler():
             seen.extend(numbers)
             return Retry(10) if numbers[0] == 0 and contexts[0].attempt == 1 else None
 
-        async with TestWorker(worker) as test:
+        async with TestWorker(worker, timeout=60) as test:
             await test.transport.publish_many(Message("g", n, expires=5 if n == 5 else None) for n in range(8))
             await test.idle()
             await test.advance(20)

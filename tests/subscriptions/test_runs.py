@@ -80,7 +80,7 @@ def test_what_one_message_does_to_the_others(outcome: Any, order: list[int]) -> 
                     raise outcome
                 return outcome
 
-        async with TestWorker(worker) as test:
+        async with TestWorker(worker, timeout=60) as test:
             await test.transport.publish_many(("g", n) for n in range(5))
             await test.idle()
             await test.advance(20)

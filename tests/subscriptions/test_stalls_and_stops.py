@@ -126,7 +126,8 @@ def test_concurrent_extensions_keep_the_lease(place: Place, token: bool) -> None
 
 
 @pytest.mark.virtual_time
-def test_a_stop_leaves_no_row_in_a_lease(place: Place) -> None:
+@pytest.mark.parametrize("acked", [0, 4], ids=["first claim", "at work"])
+def test_a_stop_leaves_no_row_in_a_lease(place: Place, acked: int) -> None:
     jobs = Jobs(place)
     jobs.fill(20_000, 200)
 
@@ -139,7 +140,7 @@ def test_a_stop_leaves_no_row_in_a_lease(place: Place) -> None:
                 await asyncio.sleep(0.001)
 
             async with serving(worker):
-                await until(partial(has_acked, worker, 4), "some rows")
+                await until(partial(has_acked, worker, acked), "some rows")
                 await asyncio.sleep(0.002 * number)
             assert jobs.ends() == []
 

@@ -31,7 +31,7 @@ def effects_of(handler: Callable[..., Any]) -> list[str]:
     async def create(db: Any) -> None:
         await db.execute("CREATE TABLE effects(what TEXT CHECK(what<>'refused'))")
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("order", 1)
         test.advance(20)
         assert test.transport.peek("order") == [], test.handled[-1]

@@ -76,7 +76,7 @@ async def test_a_finished_step_is_not_repeated() -> None:
         await ctx.step("ship", shop.do_async, "ship")
         await ctx.step("invoice", lambda: shop.do_async("invoice"))
 
-    async with TestWorker(worker) as test:
+    async with TestWorker(worker, timeout=60) as test:
         await test.publish("order", 7)
         assert shop.done == ["charge"]
         await test.advance(10)
@@ -102,7 +102,7 @@ def test_a_plain_handler_runs_its_steps_in_its_own_thread() -> None:
         ctx.step("ship", do, effect="ship")
         ctx.step("invoice", shop.do_async, "invoice")
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("order", 7)
         assert threads[0] == threads[1]
         test.advance(3600)
@@ -125,7 +125,7 @@ async def test_a_sleep_frees_the_worker_and_keeps_the_place() -> None:
         await ctx.sleep(DAY, name="second")
         shop.do(f"tips {user}")
 
-    async with TestWorker(worker) as test:
+    async with TestWorker(worker, timeout=60) as test:
         await test.publish("user/1", "Ann")
         await test.publish("user/1", "Eve")
         await test.publish("user/2", "Bob")
@@ -151,7 +151,7 @@ async def test_an_operator_ends_a_sleep() -> None:
         await ctx.sleep(DAY)
         shop.do(f"tips {user}")
 
-    async with TestWorker(worker) as test:
+    async with TestWorker(worker, timeout=60) as test:
         await test.publish("user/1", "Ann")
         assert await test.transport.release("user/1")
         await test.idle()
@@ -177,7 +177,7 @@ async def test_each_name_is_used_once() -> None:
         errors.append(str(raised.value))
         await asyncio.gather(*(ctx.step(f"item {n}", shop.do_async, str(n)) for n in range(3)))
 
-    async with TestWorker(worker) as test:
+    async with TestWorker(worker, timeout=60) as test:
         await test.publish("order", 7)
         assert shop.done == ["charge", "0", "1", "2"]
         assert errors == [
@@ -200,7 +200,7 @@ async def test_a_forgotten_await_is_a_failure() -> None:
     async def sleep(order: int, ctx: Context) -> None:
         ctx.sleep(DAY)
 
-    async with TestWorker(worker) as test:
+    async with TestWorker(worker, timeout=60) as test:
         for group in ("step", "sleep"):
             await test.publish(group, 7)
             assert "write `await` before" in str(test.settled[-1].error)
@@ -217,7 +217,7 @@ async def test_a_batch_has_steps_but_cannot_sleep() -> None:
         with pytest.raises(RqfastError, match="cannot be used with batch="):
             await contexts[0].sleep(1)
 
-    async with TestWorker(worker) as test:
+    async with TestWorker(worker, timeout=60) as test:
         await test.publish("order", 7)
         assert shop.done == ["order"]
 
@@ -247,7 +247,7 @@ async def test_a_row_of_a_table_has_no_steps() -> None:
                 await call
             errors.append(str(raised.value))
 
-    async with TestWorker(worker) as test:
+    async with TestWorker(worker, timeout=60) as test:
         await test.publish(jobs.group("a"), 7)
         assert len(errors) == 2 and "a row of a table has no place for its steps" in errors[0]
 
@@ -270,7 +270,7 @@ async def test_a_result_is_saved_when_the_database_is_back(monkeypatch: pytest.M
     async def handle(order: int, ctx: Context) -> None:
         assert await ctx.step("charge", shop.do, "charge") == ["charge", 1]
 
-    async with TestWorker(worker) as test:
+    async with TestWorker(worker, timeout=60) as test:
         await test.publish("order", 7)
         assert shop.done == ["charge"] and errors == [] and test.counts.acked == 1
 

@@ -43,7 +43,7 @@ def delivered(event, kind):
     def handle(message: kind):
         found.append(message)
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("g", event)
     return found
 

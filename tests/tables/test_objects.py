@@ -180,7 +180,7 @@ def test_a_step_keeps_all_fields():
     def handle(event, ctx):
         results.append(ctx.step("pay", lambda: Paid(1, 250)))
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("g", 1)
     assert results == [{"order": 1, "cents": 250}]
 

@@ -85,7 +85,7 @@ def test_a_waiting_message_gets_a_new_payload(test_worker: Any) -> None:
 
 def test_an_async_test() -> None:
     async def scenario() -> None:
-        async with TestWorker(service()) as test:
+        async with TestWorker(service(), timeout=60) as test:
             assert await test.publish("crm", {"customer": 7}) == 1
             test.assert_handled("sync", {"customer": 7})
             assert (await test.transport.stats()).messages == 0
@@ -106,7 +106,7 @@ def test_plain_handlers_and_batches_and_handlers_that_change_what_they_get() -> 
     async def many(changes: list[int]) -> list[Any]:
         return [Ack() if change else Dead("zero") for change in changes]
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("plain", {"a": 1})
         test.assert_handled("plain", {"a": 1})
         assert threads != [threading.get_ident()]
@@ -126,7 +126,7 @@ def test_deliveries_stand_in_the_order_in_which_they_began() -> None:
                 at_work.set()
                 await go.wait()
 
-        async with TestWorker(worker) as test:
+        async with TestWorker(worker, timeout=60) as test:
             slow = asyncio.ensure_future(test.publish("a", "slow"))
             await at_work.wait()
             assert test.handled[0].outcome is None
@@ -152,7 +152,7 @@ def test_what_a_handler_sends_on() -> None:
     @worker.subscriber(group="mails")
     def mail(number: int) -> None: ...
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("orders", 1)
         test.idle()
         test.assert_handled(None, 1, 1, 1)
@@ -165,7 +165,7 @@ def test_what_a_handler_sends_on() -> None:
 
 
 def test_a_parked_message_holds_its_group_until_the_clock_is_moved() -> None:
-    with TestWorker(service({"first": Retry(delay=60)})) as test:
+    with TestWorker(service({"first": Retry(delay=60)}), timeout=60) as test:
         test.publish("crm", "first")
         test.publish("crm", "second")
         test.publish("crm/other", "third")
@@ -177,7 +177,7 @@ def test_a_parked_message_holds_its_group_until_the_clock_is_moved() -> None:
 
 
 def test_a_deferred_message_comes_behind_the_others() -> None:
-    with TestWorker(service({"first": RetryAfter(60)})) as test:
+    with TestWorker(service({"first": RetryAfter(60)}), timeout=60) as test:
         test.publish("crm", "first")
         test.publish("crm", "second")
         test.assert_handled("sync", "first", "second")
@@ -187,14 +187,14 @@ def test_a_deferred_message_comes_behind_the_others() -> None:
 
 @pytest.mark.parametrize("outcome", [Retry(), RetryAfter(0)])
 def test_what_goes_again_at_once_is_waited_for(outcome: Any) -> None:
-    with TestWorker(service({"first": outcome})) as test:
+    with TestWorker(service({"first": outcome}), timeout=60) as test:
         test.publish("crm", "first")
         test.assert_handled("sync", "first", "first", outcomes=[outcome, Ack()])
 
 
 @pytest.mark.parametrize("name", ["delay", "retry_after"])
 def test_a_delayed_message(name: str) -> None:
-    with TestWorker(service()) as test:
+    with TestWorker(service(), timeout=60) as test:
         test.publish("crm", "later", **{name: 30})
         test.assert_handled(count=0)
         test.advance(29.9)
@@ -214,7 +214,7 @@ def test_the_clock_stops_at_each_retry_on_the_way() -> None:
 
     clock = Clock(1_000_000_000)
     start = clock.now
-    with TestWorker(worker, clock=clock) as test:
+    with TestWorker(worker, clock=clock, timeout=60) as test:
         test.publish("crm", 1)
         test.advance(1000)
         assert [round(moment) for moment in seen] == [0, 10, 30, 70, 150]
@@ -227,7 +227,7 @@ def test_the_lease_of_a_worker_that_crashed() -> None:
     worker = service()
 
     async def scenario() -> None:
-        async with TestWorker(worker) as test:
+        async with TestWorker(worker, timeout=60) as test:
             await worker.pause("sync")
             await test.publish("crm", "lost")  # its subscription is paused, so the test does not wait for it
             lease = await test.transport.claim("a worker that crashed", 30)
@@ -253,7 +253,7 @@ def test_a_handler_at_work_keeps_its_lease_while_the_clock_moves() -> None:
             await go.wait()
             assert not ctx.lease_lost and ctx.remaining() > 14
 
-        async with TestWorker(worker) as test:
+        async with TestWorker(worker, timeout=60) as test:
             working = asyncio.ensure_future(test.publish("crm", 1))
             await at_work.wait()
             await test.advance(300)
@@ -283,7 +283,7 @@ def test_a_handler_whose_lease_is_lost_is_cancelled() -> None:
                 cancelled.append(ctx.lease_lost)
                 raise
 
-        async with TestWorker(worker) as test:
+        async with TestWorker(worker, timeout=60) as test:
             working = asyncio.ensure_future(test.publish("crm", 1))
             await at_work.wait()
             assert await test.transport.release("crm")
@@ -315,7 +315,7 @@ def test_hooks_run_and_handlers_write_into_the_database() -> None:
         return Ack(with_statements=[["INSERT INTO done VALUES(?)", number]])
 
     for _ in range(2):  # each with its own database
-        with TestWorker(worker) as test:
+        with TestWorker(worker, timeout=60) as test:
             test.publish("crm", 7)
             assert test.database.query("SELECT number FROM done") == [[7]]
     assert stopped == [[[1]], [[1]]]
@@ -326,7 +326,7 @@ def test_the_worker_is_not_changed_and_serves_many_tests() -> None:
     before = (list(worker.subscriptions), worker.hooks, dict(worker.options))
     handler, signature = worker.subscriptions[0].handler, worker.subscriptions[0].signature
     for number in range(3):
-        with TestWorker(worker) as test:
+        with TestWorker(worker, timeout=60) as test:
             test.publish("crm", number)
             test.assert_handled("sync", number)
             with pytest.raises(RqfastError, match="is already running"), TestWorker(worker):
@@ -343,7 +343,7 @@ def test_what_is_about_the_queue_is_that_of_the_worker() -> None:
     worker = Worker(NOWHERE, queue="orders", timeout=3, encode=lambda event: f'"{event}!"')
     seen: list[str] = []
     worker.subscriber()(seen.append)
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("crm", "hello")
         assert seen == ["hello!"]
         assert test.transport.queues() == ["orders"]
@@ -390,7 +390,7 @@ def test_a_table(row: type) -> None:
     async def sync(what: str, ctx: Context) -> Any:
         return outcomes.get(what) if ctx.attempt == 1 else None
 
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         for what in ("retrying", "behind"):
             assert test.publish(jobs.group("crm"), what) is None
         test.publish(jobs.group("erp"), "later")
@@ -440,12 +440,15 @@ def test_a_handler_that_always_fails_and_has_no_cap() -> None:
         raise ValueError("never")
 
     said = r"message 1 was delivered 1\d\d times .*ValueError\('never'\).*max_attempts="
-    with TestWorker(worker) as test, pytest.raises(AssertionError, match=said):
+    with TestWorker(worker, timeout=60) as test, pytest.raises(AssertionError, match=said):
         test.publish("crm", 1)
 
 
 def test_a_group_that_nobody_serves() -> None:
-    with TestWorker(service()) as test, pytest.raises(ConfigError, match=r"serves group 'erp'.*'sync' on groups 'crm'"):
+    with (
+        TestWorker(service(), timeout=60) as test,
+        pytest.raises(ConfigError, match=r"serves group 'erp'.*'sync' on groups 'crm'"),
+    ):
         test.publish("erp", 1)
 
 
@@ -482,7 +485,7 @@ def test_a_worker_that_is_stopped_meanwhile() -> None:
         await asyncio.Event().wait()
 
     said = r"stopped while the test waited for message 1 of group 'crm'"
-    with TestWorker(worker) as test, pytest.raises(RqfastError, match=said):
+    with TestWorker(worker, timeout=60) as test, pytest.raises(RqfastError, match=said):
         test.publish("crm", 1)
 
 
@@ -510,7 +513,7 @@ def test_the_failure_of_a_test_is_what_its_author_sees() -> None:
 def test_assert_handled_fails(arguments: Any, options: Any, said: str) -> None:
     worker = service({"b": Dead("b")})
     worker.subscriber(group="audit", name="audit")(lambda change: None)
-    with TestWorker(worker) as test:
+    with TestWorker(worker, timeout=60) as test:
         test.publish("crm", "a")
         test.publish("crm", "b")
         with pytest.raises(AssertionError, match=said):
@@ -575,7 +578,7 @@ def test_the_fixture_ends_what_it_started(test_worker: Any) -> None:
         test.assert_handled("sync", 1)
     tests[0].close()
     tests[0].close()
-    with TestWorker(one) as again:
+    with TestWorker(one, timeout=60) as again:
         again.assert_handled(count=0)
 
 
