@@ -12,7 +12,8 @@ from rqfast.inbox.columns import Column
 from rqfast.inbox.row import Row
 from rqfast.inbox.table import Address, Inbox
 from rqfast.worker.sources.inbox_source import InboxSource
-from tests.support.views import Database, long_timeout, queue_name
+from tests.support.place import Place
+from tests.support.views import Database
 
 T = TypeVar("T")
 
@@ -35,13 +36,11 @@ ROLES: dict[str, Any] = {
 }
 
 
-class Table:
+class Table(Place):
     """A user table."""
 
     def __init__(self, engine: str, database: Database) -> None:
-        self.engine = engine
-        self.database = database
-        self.queue = queue_name()
+        super().__init__(engine, database)
         self.name = f"jobs_{self.queue}"
         self._tables = [self.name]
 
@@ -73,8 +72,7 @@ class Table:
     ) -> AsyncIterator[InboxSource]:
         """A source with its own transport."""
         settings: dict[str, Any] = {"worker_id": "w", "visibility": 30.0} | options
-        url = url or self.database.url
-        async with connect_async(url, queue=self.queue, max_poll=max_poll, **long_timeout(url)) as transport:
+        async with connect_async(url or self.url, max_poll=max_poll, **self.options) as transport:
             yield InboxSource(source or self.box(), transport, **settings)
 
     def close(self) -> None:

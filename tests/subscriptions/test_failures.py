@@ -71,6 +71,7 @@ def test_a_retry_that_does_not_count_has_no_limit(place: Place, raised: bool) ->
 # -- on_error ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.virtual_time
 @pytest.mark.parametrize("awaited", [False, True], ids=["plain", "async"])
 def test_on_error_says_what_becomes_of_a_failure(place: Place, awaited: bool) -> None:
     async def scenario() -> None:

@@ -84,6 +84,7 @@ async def test_a_retried_row_keeps_its_place(table: Table) -> None:
     assert table.rows() == []
 
 
+@pytest.mark.virtual_time
 @on_loop
 async def test_a_delayed_retry_blocks_its_group(table: Table) -> None:
     table.make()
@@ -99,6 +100,7 @@ async def test_a_delayed_retry_blocks_its_group(table: Table) -> None:
         assert await drain(feed) == ["a2"]
 
 
+@pytest.mark.virtual_time
 @on_loop
 async def test_retry_after_moves_within_its_priority(table: Table) -> None:
     table.make()
@@ -296,6 +298,7 @@ async def test_two_sources_never_claim_the_same_row(table: Table) -> None:
         assert sorted([*found, *(row.id for row in rest)]) == list(range(1, 41))
 
 
+@pytest.mark.virtual_time
 @on_loop
 async def test_a_late_settlement_is_lost(table: Table) -> None:
     table.make()
@@ -315,6 +318,7 @@ async def test_a_late_settlement_is_lost(table: Table) -> None:
         assert len(table.rows()) == 1
 
 
+@pytest.mark.virtual_time
 @on_loop
 async def test_an_expired_lease_can_be_settled_if_nobody_claimed_the_row(table: Table) -> None:
     table.make()
@@ -371,6 +375,7 @@ async def test_a_cancelled_claim_returns_its_rows(table: Table) -> None:
         assert row.attempts == 1
 
 
+@pytest.mark.virtual_time
 @on_loop
 async def test_a_waiting_claim_wakes_at_a_publish(table: Table) -> None:
     table.make()
@@ -412,6 +417,7 @@ async def test_the_claims_in_flight_share_the_limit_on_large_rows(table: Table) 
     assert taken == [4, 8, 16]
 
 
+@pytest.mark.virtual_time
 @on_loop
 async def test_text_ids_and_odd_values(table: Table) -> None:
     table.make(
@@ -505,6 +511,7 @@ def test_a_row_that_cannot_be_claimed_holds_up_only_itself(
     assert len(warnings) < 5
 
 
+@pytest.mark.virtual_time
 @on_loop
 async def test_times_as_iso_text_and_the_declared_class(table: Table) -> None:
     table.make(
@@ -533,6 +540,7 @@ async def test_times_as_iso_text_and_the_declared_class(table: Table) -> None:
     assert [len(done) for (done,) in table.rows("done")] == [27, 27]
 
 
+@pytest.mark.virtual_time
 @on_loop
 async def test_messages_and_statements_commit_with_an_ack(table: Table) -> None:
     table.make()
@@ -648,6 +656,7 @@ async def test_an_ack_publishes_into_another_queue(table: Table) -> None:
     table.database.drop(name)
 
 
+@pytest.mark.virtual_time
 @on_loop
 async def test_statements_commit_with_a_dead_letter(table: Table) -> None:
     table.make()

@@ -36,6 +36,7 @@ def test_four_workers_keep_the_order_of_eight(place: Place) -> None:
     run(scenario())
 
 
+@pytest.mark.virtual_time
 @pytest.mark.parametrize(
     ("outcome", "expected"), [(RetryAfter(0.3), [1, 2, 3, 1]), (Retry(0.3), [1, 1, 2, 3]), (Retry(), [1, 1, 2, 3])]
 )
@@ -58,6 +59,7 @@ def test_a_delayed_head(place: Place, outcome: Outcome, expected: list[int]) -> 
     run(scenario())
 
 
+@pytest.mark.virtual_time
 @pytest.mark.parametrize("raised", [False, True], ids=["returned", "raised"])
 def test_every_outcome(place: Place, raised: bool) -> None:
     async def scenario() -> None:

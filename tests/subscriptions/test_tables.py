@@ -168,6 +168,7 @@ def test_finished_rows_are_never_head(tables: Tables) -> None:
     run(scenario())
 
 
+@pytest.mark.virtual_time
 def test_retry_after_moves_among_its_own_priority_only(tables: Tables) -> None:
     async def scenario() -> None:
         seen, handle = collecting(lambda payload, ctx: RetryAfter(0.4) if payload == 1 and ctx.attempt == 1 else None)
