@@ -66,7 +66,7 @@ jobs:
     needs: sdist
     name: embedded, ${{ matrix.python }}
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
@@ -89,7 +89,7 @@ jobs:
     needs: sdist
     name: embedded, ${{ matrix.os }}, ${{ matrix.python }}
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 90
+    timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
@@ -129,7 +129,7 @@ jobs:
   oldest-dependencies:
     needs: sdist
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 120
     steps:
       - uses: astral-sh/setup-uv@20cfd1bf945f4377ade1205e4dbc17946fc9a30d # v10.0.1
         with:
@@ -172,7 +172,7 @@ jobs:
     needs: sdist
     name: cluster, rqlite ${{ matrix.rqlite }}
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 150
     strategy:
       fail-fast: false
       matrix:

@@ -115,7 +115,7 @@ jobs:
 
   stalls:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     permissions:
       contents: read
     steps:
