@@ -20,6 +20,9 @@ from rqfast.backends.rqlite.post import Post
 from tests.support.devserver import DevDatabase, DevServer
 from tests.support.views import queue_name
 
+# After half a second without a reply, a client asks for the leader. A stall would add these requests.
+pytestmark = pytest.mark.steady_clock
+
 CALLS = 1000
 # Calls of Python functions per publish, while CALLS publishes are made and awaited.
 PYTHON_CALLS_A_PUBLISH = 3.0
