@@ -20,9 +20,6 @@ from rqfast.backends.rqlite.post import Post
 from tests.support.devserver import DevDatabase, DevServer
 from tests.support.views import queue_name
 
-# After half a second without a reply, a client asks for the leader. A stall would add these requests.
-pytestmark = pytest.mark.steady_clock
-
 CALLS = 1000
 # Calls of Python functions per publish, while CALLS publishes are made and awaited.
 PYTHON_CALLS_A_PUBLISH = 3.0
@@ -69,6 +66,7 @@ async def opened(server: DevServer) -> AsyncIterator[Any]:
         yield transport
 
 
+@pytest.mark.steady_clock
 def test_publishes_made_together_share_two_requests(dev_server: DevServer, requests: list[str]) -> None:
     async def main() -> None:
         async with opened(dev_server) as t:
@@ -82,6 +80,7 @@ def test_publishes_made_together_share_two_requests(dev_server: DevServer, reque
     asyncio.run(main())
 
 
+@pytest.mark.steady_clock
 def test_publish_many_fills_its_requests(dev_server: DevServer, requests: list[str]) -> None:
     async def main() -> None:
         async with opened(dev_server) as t:
@@ -94,6 +93,7 @@ def test_publish_many_fills_its_requests(dev_server: DevServer, requests: list[s
     asyncio.run(main())
 
 
+@pytest.mark.steady_clock
 @pytest.mark.parametrize(("together", "each"), [(True, 1), (False, 2)], ids=["claim(ack=)", "ack, then claim"])
 def test_one_worker_writes_what_its_calls_need(
     dev_server: DevServer, requests: list[str], together: bool, each: int
@@ -122,6 +122,7 @@ def test_one_worker_writes_what_its_calls_need(
     asyncio.run(main())
 
 
+@pytest.mark.steady_clock
 def test_workers_that_call_together_share_requests(dev_server: DevServer, requests: list[str]) -> None:
     workers = 64
 
@@ -140,6 +141,7 @@ def test_workers_that_call_together_share_requests(dev_server: DevServer, reques
     asyncio.run(main())
 
 
+@pytest.mark.steady_clock
 def test_claims_that_find_nothing_write_nothing(dev_server: DevServer, requests: list[str]) -> None:
     async def main() -> None:
         async with opened(dev_server) as t:
