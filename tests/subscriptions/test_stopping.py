@@ -18,7 +18,6 @@ from tests.support.cluster import Cluster
 from tests.support.place import SECONDS, Place, run, serving, until
 from tests.support.ports import NOWHERE
 
-# No server listens.
 # The limit is `grace` plus 1 s. A busy machine gets more, but less than the handlers' `LONG`.
 BOUND = 20.0
 assert BOUND < LONG / 2
@@ -89,6 +88,30 @@ def test_a_second_signal_stops_at_once(place: Place, tmp_path: Path, handler: st
         child.close()
     assert place.held() == []
     assert next_attempts(place) == {"a": 1}
+
+
+@pytest.mark.alone
+@posix
+def test_leases_are_extended_after_a_signal(embedded_place: Place, tmp_path: Path) -> None:
+    publish(embedded_place, ("a", 1))
+    child = Child(embedded_place, tmp_path, "plain_sleeps", subscription={}, grace=LONG, visibility=4)
+    try:
+        child.wait_for("begins 1 1")
+        child.signal(signal.SIGTERM)
+        child.wait_for("stops")
+
+        async def nobody_gets_it() -> None:
+            async with embedded_place.connect() as transport:
+                # Wait for longer than a lease.
+                assert await transport.claim(visibility=30, wait=6) is None
+
+        run(nobody_gets_it())
+        child.signal(signal.SIGTERM)
+        assert child.ended(BOUND) == 0
+        assert child.counts()["extended"] > 0
+    finally:
+        child.close()
+    assert embedded_place.held() == []
 
 
 @pytest.mark.virtual_time
