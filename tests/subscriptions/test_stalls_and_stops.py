@@ -24,7 +24,7 @@ from rqfast import (
 )
 from tests.subscriptions.jobs import Jobs
 from tests.support.devserver import DevServer
-from tests.support.place import Place, block_for_a_renewal, run, serving, until
+from tests.support.place import SECONDS, Place, block_for_a_renewal, run, serving, until
 from tests.support.ports import closed_port
 from tests.support.views import Clock
 
@@ -98,6 +98,27 @@ def test_a_message_whose_lease_expired_in_a_stall_is_not_handled(place: Place, o
         assert (seen, counts.acked, counts.failed) == (["a"], 1, 0)
         assert [(lease.group_id, lease.attempts) for lease in taken] == [("b", 2)]
         rival.ack(taken[0])
+
+
+@pytest.mark.slow
+def test_a_message_that_went_back_in_time_is_not_reported_as_expired(embedded_place, caplog):
+    clock = embedded_place.options["clock"] = Clock()
+    worker, taken = embedded_place.worker(visibility=30, concurrency=1), []
+
+    @worker.subscriber(prefetch=1)
+    async def handle(event, ctx):
+        await until(lambda: len(embedded_place.held()) == 2, "the second claim")
+        await ctx.extend(30)  # Its reply follows that of the claim.
+        clock.advance(12)
+        taken.append(rival.claim(visibility=600, wait=SECONDS))
+        for _ in range(3):
+            block_for_a_renewal(clock, ctx)
+
+    with connect(embedded_place.url, **embedded_place.options) as rival:
+        rival.publish_many([("a", 1), ("b", 1)])
+        assert run(worker.serve(burst=True)).acked == 1
+        assert [(lease.group_id, lease.attempts) for lease in taken] == [("b", 1)]
+    assert "expired" not in caplog.text
 
 
 @pytest.mark.virtual_time

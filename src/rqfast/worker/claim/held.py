@@ -150,17 +150,26 @@ class HeldMessages:
         return late
 
     def take_stuck(self) -> list[Delivery]:
-        """Return the messages that must go back while the loop is blocked. Pass them to `return_late` on the loop."""
-        return self._take_late() if self._waiting and time.monotonic() - self._checked_at > BLOCKED_AFTER else []
+        """Return the messages that must go back while the loop is blocked. Pass them to `give_back` on the loop."""
+        stuck = self._take_late() if self._waiting and time.monotonic() - self._checked_at > BLOCKED_AFTER else []
+        self._report_old(stuck)
+        return stuck
 
     def return_late(self, late: list[Delivery]) -> None:
         """Unclaim messages that could not start in time."""
+        self._report_old(late)
+        self.give_back(late)
+
+    def _report_old(self, late: list[Delivery]) -> None:
         if stalled := sum(self._policy.is_old(one.message) for one in late):
             log.warning(
                 "%s: the leases of %d messages expired before their handler could start; the messages are returned to "
                 "their groups. If this happens often, raise visibility (%g s)",
                 late[0].subscription.name, stalled, self._visibility,
             )  # fmt: skip
+
+    def give_back(self, late: list[Delivery]) -> None:
+        """Unclaim late messages without a warning."""
         if waited := sum(not self.is_late(one) for one in late):
             self._room.on_late(waited)
         self._return(late)

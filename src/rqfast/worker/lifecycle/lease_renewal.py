@@ -84,7 +84,7 @@ class LeaseRenewer:
             for delivery in stuck:
                 unclaiming = self._source(work).unclaim_unused(delivery.message)
                 unclaiming.add_done_callback(lambda done: done.cancelled() or done.exception())
-        _on_loop(work, work.held.return_late, stuck)
+        _on_loop(work, work.held.give_back, stuck)
 
     async def renew_due(self) -> None:
         """Extend all leases that are due now. Tests call this after they moved the clock."""

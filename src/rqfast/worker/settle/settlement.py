@@ -374,8 +374,8 @@ class Settler:
         self.finish(delivery)
         self.counts.lost += delivery.size
         log.warning(
-            "%s: lost the lease of %s; the handler's result was discarded. Another worker took the message or an "
-            "operator released it. If this happens often, raise visibility (%g s)",
+            "%s: lost the lease of %s; if its handler ran, the result was discarded. Another worker took the message "
+            "or an operator released it. If this happens often, raise visibility (%g s)",
             self._name, delivery, self._visibility, extra=delivery.log_fields,
         )  # fmt: skip
         self._events.emit("lost", delivery)
