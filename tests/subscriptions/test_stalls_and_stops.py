@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import time
 from functools import partial
@@ -23,6 +24,7 @@ from rqfast import (
     connect_async,
 )
 from tests.subscriptions.jobs import Jobs
+from tests.subscriptions.workers import fill
 from tests.support.devserver import DevServer
 from tests.support.place import SECONDS, Place, block_for_a_renewal, run, serving, until
 from tests.support.ports import closed_port
@@ -119,6 +121,19 @@ def test_a_message_that_went_back_in_time_is_not_reported_as_expired(embedded_pl
         assert run(worker.serve(burst=True)).acked == 1
         assert [(lease.group_id, lease.attempts) for lease in taken] == [("b", 1)]
     assert "expired" not in caplog.text
+
+
+def test_the_time_that_a_slot_needs_to_take_a_batch_does_not_cut_it(embedded_place):
+    """Each reading of this clock takes a millisecond."""
+    clock = itertools.count(time.time(), 0.001).__next__
+    worker, sizes = embedded_place.worker(clock=clock, visibility=600), []
+
+    @worker.subscriber(batch=500)
+    async def store(numbers: list[int]):
+        sizes.append(len(numbers))
+
+    run(fill(embedded_place, 500, 500))
+    assert run(worker.serve(burst=True)).acked == 500 and sizes == [500]
 
 
 @pytest.mark.virtual_time

@@ -94,6 +94,7 @@ class HeldMessages:
     def take(self, count: int) -> list[Delivery]:
         """Return up to this many messages for one call of the handler, or one run. A suspect is alone."""
         taken: list[Delivery] = []
+        now = self._now()  # With a reading for each message, a stall could cut the batch.
         while self._waiting and count > 0 and not self.is_closed:
             with self._lock:
                 if not self._waiting:
@@ -101,7 +102,7 @@ class HeldMessages:
                 if taken and (taken[0].is_suspect or self._waiting[0].is_suspect or self._waiting[0].size > count):
                     break
                 delivery = self._waiting.popleft()
-            if self.may_start(delivery, self._now() - delivery.held_since):
+            if self.may_start(delivery, now - delivery.held_since):
                 self._passed_over.remove(delivery)
                 taken.append(delivery)
                 count -= delivery.size
