@@ -229,7 +229,7 @@ def test_one_that_fails_touches_no_message(embedded: Place, where: str, caplog: 
 
 def test_a_loop_of_ones_own(place: Place) -> None:
     around = Around()
-    with rqfast.connect(place.url, queue=place.queue) as queue:
+    with rqfast.connect(place.url, **place.options) as queue:
         for group in ("acked", "again", "fails", "lost"):
             queue.publish(group, group, headers={"trace": group})
         for lease in queue.claim_many(limit=4):

@@ -149,7 +149,7 @@ def test_groups_make_no_series(registry: Any) -> None:
 
 
 def test_gauges_tell_claimable_from_parked(registry: Any, place: Place) -> None:
-    with rqfast.connect(place.url, queue=place.queue) as queue:
+    with rqfast.connect(place.url, **place.options) as queue:
         queue.publish_many([("ready", 1), ("ready", 2), ("worked", 3), ("retrying", 4), ("dead", 5)])
         queue.publish("delayed", 6, delay=1000)
         queue.publish("paused", 7)

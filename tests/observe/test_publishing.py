@@ -58,7 +58,7 @@ class Stamps(Hooks):
 
 def stored(place: Place) -> list[tuple[Any, Any]]:
     """Return group and headers of all messages in the queue, ordered by seq."""
-    with rqfast.connect(place.url, queue=place.queue) as queue:
+    with rqfast.connect(place.url, **place.options) as queue:
         found = [one for group in queue.groups() for one in queue.peek(group.group_id, 100)]
     return [(one.group_id, one.headers) for one in sorted(found, key=lambda one: one.seq)]
 

@@ -188,6 +188,7 @@ def test_large_events_that_a_claim_leaves_use_up_no_rate(embedded_place):
     assert embedded_place.held() == []
 
 
+@pytest.mark.steady_clock
 @pytest.mark.slow
 def test_it_is_off_in_a_test():
     worker, claims = Worker(), Claims()

@@ -28,7 +28,7 @@ class Order:
 
 
 def publish(place, *groups):
-    with rqfast.connect(place.url, queue=place.queue, compress=True) as queue:
+    with rqfast.connect(place.url, compress=True, **place.options) as queue:
         queue.publish_many([(group, TEXT.encode()) for group in groups])
 
 
@@ -108,14 +108,14 @@ def test_a_worker_without_zstd_leaves_the_message_to_others(embedded_place):
     command = [sys.executable, "-c", WITHOUT_ZSTD + LACKS_ZSTD, place.url, place.queue]
     ran = subprocess.run(command, capture_output=True, text=True, timeout=SECONDS)
     assert ran.returncode == 0 and "rqfast[zstd]" in ran.stderr, ran.stderr
-    with rqfast.connect(place.url, queue=place.queue) as queue:
+    with rqfast.connect(place.url, **place.options) as queue:
         queue.release("g")
         lease = queue.claim()
         assert (lease.attempts, lease.raw) == (1, TEXT)
 
 
 def test_runs_are_limited_in_unpacked_bytes(place):
-    with rqfast.connect(place.url, queue=place.queue, compress=True) as queue:
+    with rqfast.connect(place.url, compress=True, **place.options) as queue:
         queue.publish_many(("g", [n, "x" * (1 << 20)]) for n in range(40))
     worker, batches = place.worker(), []
 
@@ -129,7 +129,7 @@ def test_runs_are_limited_in_unpacked_bytes(place):
 
 
 def test_claims_ahead_are_limited_in_unpacked_bytes(place):
-    with rqfast.connect(place.url, queue=place.queue, compress=True) as queue:
+    with rqfast.connect(place.url, compress=True, **place.options) as queue:
         queue.publish_many((f"g/{n}", "x" * 200_000) for n in range(30))
 
     async def scenario():

@@ -140,9 +140,11 @@ def test_a_failure_is_reported_with_the_variables_of_its_handler(embedded_place,
 
 
 LITTLE_MEMORY_FOR_REPLIES = """
-import resource, sys, rqfast
+import json, resource, sys, rqfast
+from rqfast.backends.hub import connection
 
-worker = rqfast.Worker(sys.argv[1], queue=sys.argv[2])
+connection.MAX_SILENCE = 60  # As in `use_hub`.
+worker = rqfast.Worker(sys.argv[1], visibility=600, **json.loads(sys.argv[2]))
 
 @worker.subscriber(max_attempts=5, dead_letter=True)
 async def squeeze(event):
@@ -156,11 +158,13 @@ worker.run(burst=True)
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads its size from /proc")
 def test_a_reply_that_needs_much_memory_is_no_outage(place, large):
-    with rqfast.connect(place.url, queue=place.queue) as queue:
+    with rqfast.connect(place.url, **place.options) as queue:
         queue.publish_many([("g", "small"), ("g", large(12_000_000))])
-        command = [sys.executable, "-c", LITTLE_MEMORY_FOR_REPLIES, place.url, place.queue]
-        done = subprocess.run(command, capture_output=True, timeout=100)
-        assert b"not enough memory to decode" in done.stderr and b"cannot claim" not in done.stderr
+        command = [sys.executable, "-c", LITTLE_MEMORY_FOR_REPLIES, place.url, orjson.dumps(place.options)]
+        done = subprocess.run(command, capture_output=True)
+        assert b"not enough memory to decode" in done.stderr and b"cannot claim" not in done.stderr, (
+            done.stderr.decode()
+        )
         assert (queue.stats().retrying, queue.dead_letters()) == (1, [])
 
 

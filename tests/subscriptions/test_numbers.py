@@ -58,7 +58,7 @@ def test_a_big_integer_does_not_excuse_an_invalid_event() -> None:
 
 @pytest.mark.parametrize("event", [BIG, {"sim": -BIG}], ids=["bare", "object"])
 def test_leases_steps_dead_letters_and_schedules(place: Place, event: Any) -> None:
-    with rqfast.connect(place.url, queue=place.queue) as queue:
+    with rqfast.connect(place.url, **place.options) as queue:
         queue.publish("g", event, key="k")
         assert pickle.loads(pickle.dumps(queue.find("k")[0])).event == event
         (lease,) = queue.claim_many(limit=1)

@@ -24,7 +24,7 @@ def test_a_copy_keeps_the_key_of_its_order(place, options):
         return Ack(publish=[Message("billing/7", order, key=ctx.key)])
 
     worker.subscriber(prefix="billing/", name="bill", max_attempts=1, dead_letter=True)(lambda order: Dead("no tax"))
-    with rqfast.connect(place.url, queue=place.queue) as queue:
+    with rqfast.connect(place.url, **place.options) as queue:
         queue.publish_many([("orders/7", 1), Message("orders/7", 2, key="order-2")])
         worker.run(burst=True)
         assert [one.key for one in queue.dead_letters()] == [None, "order-2"]
@@ -63,7 +63,7 @@ def test_a_replayed_message_runs_its_steps_again(embedded_place):
     def bill(n: int, ctx: Context):
         ctx.step("charge", calls.append, n)
 
-    with rqfast.connect(embedded_place.url, queue=embedded_place.queue) as queue:
+    with rqfast.connect(embedded_place.url, **embedded_place.options) as queue:
         queue.keep_history(3600)
         queue.publish("a", 1)
         worker.run(burst=True)

@@ -14,7 +14,7 @@ from tests.support.databases import ClusterDatabase, EmbeddedDatabase
 from tests.support.devserver import DevDatabase
 from tests.support.hub import HubInThread
 from tests.support.selection import BACKENDS
-from tests.support.views import Database, QueueUnderTest, queue_name
+from tests.support.views import CALL_SECONDS, Database, QueueUnderTest, queue_name
 
 
 def embedded(request: pytest.FixtureRequest) -> Database:
@@ -38,15 +38,22 @@ def hub_on_file(request: pytest.FixtureRequest) -> Database:
     return with_own_hub(request, embedded(request))
 
 
+def use_hub(request: pytest.FixtureRequest, address: str) -> None:
+    """Let all clients use this hub, and keep it through a stall. `fault/test_hubs.py` tests a silent one."""
+    patch = request.getfixturevalue("monkeypatch")
+    patch.setenv("RQFAST_HUB", address)
+    patch.setattr("rqfast.backends.hub.connection.MAX_SILENCE", CALL_SECONDS)
+
+
 def with_own_hub(request: pytest.FixtureRequest, database: Database) -> Database:
     hub = HubInThread(database.url)
     request.addfinalizer(hub.close)
-    request.getfixturevalue("monkeypatch").setenv("RQFAST_HUB", hub.address)
+    use_hub(request, hub.address)
     return database
 
 
 def hub_on_node(request: pytest.FixtureRequest) -> Database:
-    request.getfixturevalue("monkeypatch").setenv("RQFAST_HUB", request.getfixturevalue("hub_of_node").address)
+    use_hub(request, request.getfixturevalue("hub_of_node").address)
     return one_node(request)
 
 
