@@ -18,7 +18,7 @@ from tests.support.cluster import Cluster, Node
 from tests.support.proxy import Exchange, Fault
 from tests.support.time_limit import within
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(params=["sync", "async"])

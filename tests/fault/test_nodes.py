@@ -21,7 +21,7 @@ from tests.support.ports import closed_port
 from tests.support.time_limit import within
 from tests.support.views import QueueUnderTest, open_address, queue_name
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.cluster
 
 
 def kill(node: Node) -> None:

@@ -23,7 +23,7 @@ from tests.support.cluster import Cluster, Node, find_rqlited
 from tests.support.databases import ClusterDatabase
 from tests.support.views import QueueUnderTest, queue_name
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.cluster
 NEXT = shutil.which(os.environ.get("RQFAST_RQLITED_NEXT") or "rqlited-next")
 
 

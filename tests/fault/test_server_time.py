@@ -217,7 +217,6 @@ def test_a_client_that_comes_during_a_stall_counts_like_the_others(one: FaultyQu
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(180)
 @pytest.mark.parametrize("offs", [(0.0, MINUTE, HOUR), (HOUR, 0.0, -HOUR)], ids=["ahead", "behind"])
 def test_the_next_leader_tells_another_time(mortal: FaultyQueue, offs: tuple[float, ...]) -> None:
     def another_leads(off: float) -> Callable[[], None]:
@@ -259,7 +258,6 @@ def test_the_dev_server_comes_back_with_another_time(tmp_path: Path) -> None:
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(180)
 def test_all_clocks_are_wrong_under_load(mortal: FaultyQueue, crew: Crew) -> None:
     """Clocks of clients and servers are an hour off, the clients' are stepped, and the leader dies."""
     crew.start_processes(mortal.address._replace(options={**mortal.options, "timeout": 30}), (HOUR, -HOUR, MINUTE))

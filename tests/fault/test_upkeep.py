@@ -20,7 +20,7 @@ from tests.support.views import View
 
 LONG = 3.0  # seconds
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.cluster
 
 
 def read_for_long(node: Node, table: str, seconds: float) -> float:

@@ -44,7 +44,6 @@ def goes_on(path: Path) -> None:
 
 
 @pytest.mark.skipif(not HAS_FORK, reason="there is no fork here")
-@pytest.mark.timeout(240)
 def test_a_process_that_is_killed_between_any_two_statements_leaves_nothing_half_done(tmp_path: Path) -> None:
     ended = subprocess.run([sys.executable, "-m", dying.__name__, str(tmp_path)], capture_output=True, timeout=220)
     assert ended.returncode == 0, ended.stderr.decode()

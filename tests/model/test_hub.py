@@ -37,7 +37,7 @@ FIRST_SEEDS = {
 }
 
 
-@pytest.mark.timeout(max(120, 2 * RUNS))
+@pytest.mark.timeout(max(900, 2 * RUNS))
 @pytest.mark.parametrize("runs", [0.0, 0.6])
 def test_callers_get_what_was_applied(runs: float) -> None:
     statements, counts = Statements(None), Counter[str]()

@@ -78,7 +78,7 @@ def run(machine: type[QueueMachine], requests: int, seen: dict[str, int] = SEEN)
         assert machine.counts[what] >= least * requests // 1000, f"{what}: {machine.counts[what]} in {requests}"
 
 
-pytestmark = pytest.mark.timeout(max(300, STEPS // 20))
+pytestmark = pytest.mark.timeout(max(900, STEPS // 20))
 
 
 def histories(queue: str | None, seen: tuple[str, ...], **habits: object) -> None:

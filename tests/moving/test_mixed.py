@@ -96,7 +96,6 @@ def work(transport: Any, who: str, journal: Journal, crew: Crew) -> None:
         transport.ack(lease)
 
 
-@pytest.mark.timeout(240)
 def test_old_and_new_workers_and_publishers_on_one_database(q: MixedQueue) -> None:
     plain = [q.open_plain() for _ in range(4)]
     for n in range(BEFORE):

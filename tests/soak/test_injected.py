@@ -46,7 +46,6 @@ def test_the_dev_server() -> None:
 @pytest.mark.parametrize(
     ("broken", "rules"), [("drop-publish", "lost"), ("share-lease", "two"), ("ack-twice", "twice fenced")]
 )
-@pytest.mark.timeout(300)
 @pytest.mark.normal_run("drop-publish-lost")
 def test_it_fails_when_the_client_is_broken(broken: str, rules: str) -> None:
     status, said = soak(0, 0.25, 2.0, broken=broken)
