@@ -277,9 +277,10 @@ class IndexTooHigh(FaultyProducer):
 
 
 class ForgetPosition(FaultyProducer):
-    """Begins each import again."""
+    """Begins each import again, also after its first row. On a busy machine, it may get only one call."""
 
     def _resume(self, messages: list[Message], name: str) -> Any:
+        self._transport.publish_many(messages[:1])
         return self._transport.publish_many(messages)
 
 
