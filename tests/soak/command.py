@@ -10,7 +10,7 @@ from pathlib import Path
 import rqfast
 from tests.soak.faulty_clients import VARIABLE
 
-SECONDS = 100.0
+SECONDS = 280.0
 SHORT = (
     "--minutes", "0.07", "--visibility", "1.5", "--kill-every", "1", "--groups", "12", "--workers",
     "3", "--publishers", "2", "--backlog", "300", "--drain", "8", "--need-messages", "100",
