@@ -11,7 +11,7 @@ import sys
 import time
 from contextlib import suppress
 
-PAUSED_SECONDS, RUNNING_SECONDS = 0.7, 0.3
+PAUSED_SECONDS = 0.7
 
 
 def pytest_collection_finish(session):
@@ -22,15 +22,15 @@ def pytest_collection_finish(session):
 
 def pause_repeatedly(parent):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    # If all processes paused together, the cores would be idle most of the time.
-    time.sleep(random.random())
+    # Each process keeps its own place in the second. With fixed sleeps, all would soon pause together on idle cores.
+    phase = random.random()
     while os.getppid() == parent:
+        time.sleep((phase - time.monotonic()) % 1)
         try:
             os.kill(parent, signal.SIGSTOP)
             time.sleep(PAUSED_SECONDS)
         finally:
             os.kill(parent, signal.SIGCONT)
-        time.sleep(RUNNING_SECONDS)
 
 
 if __name__ == "__main__":
