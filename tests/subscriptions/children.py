@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from rqfast import Context, Worker
-from tests.support.place import Place
+from rqfast.worker import consumer
+from tests.support.place import UNCLAIM_SECONDS, Place
 from tests.support.processes import CONTEXT
 from tests.support.views import long_timeout
 
@@ -100,6 +101,7 @@ def serve(
     logger = logging.getLogger("rqfast.worker")
     logger.setLevel(logging.INFO)
     logger.addHandler(Lines(path))
+    consumer.UNCLAIM_TIMEOUT = UNCLAIM_SECONDS
     worker = Worker(url, queue=queue, max_poll=0.1, **long_timeout(url) | options)
     worker.subscriber(name="child", **subscription)(HANDLERS[handler](path))
     worker.on_startup(lambda database: note(path, "started"))

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.backends import BEHIND_HUB, ENGINES, IN_PROCESS
-from tests.support.place import Place
+from tests.support.place import UNCLAIM_SECONDS, Place
 from tests.support.selection import BACKENDS
 
 EACH = [
@@ -17,8 +17,9 @@ EACH = [
 
 
 @pytest.fixture(params=EACH)
-def place(request: pytest.FixtureRequest) -> Iterator[Place]:
+def place(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Place]:
     """Every backend."""
+    monkeypatch.setattr("rqfast.worker.consumer.UNCLAIM_TIMEOUT", UNCLAIM_SECONDS)
     found = Place(BEHIND_HUB.get(request.param, request.param), ENGINES[request.param](request))
     yield found
     found.close()

@@ -15,6 +15,8 @@ from tests.support.views import Clock, Database, Row, long_timeout, queue_name
 
 SECONDS = 60.0
 GRACE = 30.0
+# How long a stopping worker waits for a stalled server to take its messages back.
+UNCLAIM_SECONDS = 15.0
 
 
 class Place:
