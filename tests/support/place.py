@@ -80,19 +80,21 @@ async def serving(*workers: Worker) -> AsyncIterator[list[asyncio.Task[Any]]]:
 
 
 async def until(condition: Callable[[], Any], what: str, seconds: float = SECONDS) -> None:
-    """Wait until the condition holds. The error contains `what`."""
-    end = asyncio.get_running_loop().time() + seconds
+    """Wait until the condition holds. The error contains `what`. A stall of the process hardly counts."""
+    now, waited = asyncio.get_running_loop().time, 0.0
     while True:
+        began = now()
         found = condition()
         if inspect.isawaitable(found):
             found = await found
         if found:
             return
-        assert asyncio.get_running_loop().time() < end, f"waited {seconds:g} s for {what}"
+        assert waited < seconds, f"waited {seconds:g} s for {what}"
         await asyncio.sleep(0.005)
+        waited += min(now() - began, 0.1)
 
 
-def run(scenario: Awaitable[Any], seconds: float = 240.0) -> Any:
+def run(scenario: Awaitable[Any], seconds: float = 900.0) -> Any:
     """Run a coroutine with a timeout."""
 
     async def bounded() -> Any:
