@@ -102,8 +102,8 @@ def test_leases_are_extended_after_a_signal(embedded_place: Place, tmp_path: Pat
 
         async def nobody_gets_it() -> None:
             async with embedded_place.connect() as transport:
-                # Wait for longer than a lease.
-                assert await transport.claim(visibility=30, wait=6) is None
+                # Wait three leases.
+                assert await transport.claim(visibility=30, wait=12) is None
 
         run(nobody_gets_it())
         child.signal(signal.SIGTERM)

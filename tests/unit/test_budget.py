@@ -179,15 +179,11 @@ def test_python_calls_of_a_publish(dev_server: DevServer, monkeypatch: pytest.Mo
                 sys.setprofile(None)
                 monkeypatch.undo()
 
-    # The loop also wakes while the server is slow. That only adds calls, so the cheapest round counts.
-    before, rounds = sys.getprofile(), []
+    before = sys.getprofile()
     try:
-        for _ in range(5):
-            counted.update(call=0, c_call=0)
-            asyncio.run(main())
-            rounds.append((counted["c_call"] / CALLS, counted["call"] / CALLS))
+        asyncio.run(main())
     finally:
         sys.setprofile(before)
-    c_calls, calls = min(rounds)
+    calls, c_calls = counted["call"] / CALLS, counted["c_call"] / CALLS
     assert calls <= PYTHON_CALLS_A_PUBLISH, f"{calls:.2f} calls of Python functions a publish"
     assert c_calls <= C_CALLS_A_PUBLISH, f"{c_calls:.2f} calls of C functions a publish"
