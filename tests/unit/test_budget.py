@@ -170,6 +170,10 @@ def test_python_calls_of_a_publish(dev_server: DevServer, monkeypatch: pytest.Mo
             publish, event = t.publish, {"number": 1, "text": "x" * 40}
             # After a stall, timers would add calls. This clock stands still, and is a C function like the real one.
             monkeypatch.setattr(time, "monotonic", time.monotonic().conjugate)
+            # No timer comes due now, so the loop must not wake for one while the server works.
+            selector = asyncio.get_running_loop()._selector
+            select = selector.select
+            monkeypatch.setattr(selector, "select", lambda timeout: select(0 if timeout == 0 else None))
             sys.setprofile(count)
             try:
                 made = [publish("g", event) for _ in range(CALLS)]
