@@ -9,7 +9,7 @@ import pytest
 from tests.soak.program import Settings, run
 from tests.support.selection import size
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.alone]
 
 LOAD = (
     "--groups", "60", "--publishers", "2", "--workers", "2", "--subscribers", "1", "--batch", "60", "--backlog", "600",
@@ -27,7 +27,6 @@ def soak(nodes: int, minutes: float, every: float, **more: object) -> tuple[int,
 
 
 @pytest.mark.cluster
-@pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_three_nodes() -> None:
     status, said = soak(3, size(0.6, 2.0), size(3.0, 6.0), needs=size({}, NEEDS), hub=True)

@@ -1,4 +1,7 @@
-"""A short `rqfast soak` passes on each backend. With a faulty client, it finds the violated rule."""
+"""A short `rqfast soak` passes on each backend. With a faulty client, it finds the violated rule.
+
+A soak on a server runs alone. The server shares the cores with all clients, and must answer within their timeouts.
+"""
 
 from __future__ import annotations
 
@@ -61,12 +64,14 @@ def test_a_short_one_passes_on_a_file(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.nightly("the development server only stands in for rqlited")
+@pytest.mark.alone
 def test_a_short_one_passes_on_the_dev_server(tmp_path: Path, dev_server: DevServer) -> None:
     check_passed(soak(tmp_path, dev_server.url, "--report", "report"), tmp_path)
 
 
 @pytest.mark.slow
 @pytest.mark.cluster
+@pytest.mark.alone
 def test_a_short_one_passes_on_one_node(tmp_path: Path, one_node: Cluster) -> None:
     check_passed(soak(tmp_path, one_node.url, "--report", "report", "--subscribers", "2"), tmp_path)
     assert one_node.query("SELECT name FROM sqlite_master WHERE name LIKE '%soak%'") == []
@@ -168,6 +173,7 @@ def test_it_reports_what_it_did_not_cover(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_it_waits_for_a_server_that_is_slow_at_first(tmp_path: Path, dev_server: DevServer) -> None:
     with Proxy(dev_server.host, dev_server.port) as proxy:
         slow = proxy.delay(2.0, reply=True)
@@ -177,6 +183,7 @@ def test_it_waits_for_a_server_that_is_slow_at_first(tmp_path: Path, dev_server:
 
 @pytest.mark.slow
 @pytest.mark.nightly("each step of the soak waits for slow replies")
+@pytest.mark.alone
 def test_all_processes_open_a_queue_that_is_far_away(tmp_path: Path, dev_server: DevServer) -> None:
     with Proxy(dev_server.host, dev_server.port) as proxy:
         proxy.delay(0.6, lambda exchange: not is_write(exchange), reply=True, count=None)
