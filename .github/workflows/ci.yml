@@ -172,7 +172,7 @@ jobs:
     needs: sdist
     name: cluster, rqlite ${{ matrix.rqlite }}
     runs-on: ubuntu-latest
-    timeout-minutes: 150
+    timeout-minutes: 160
     strategy:
       fail-fast: false
       matrix:
