@@ -6,7 +6,8 @@ import rqfast
 from rqfast.testing import Clock
 from tests.support.reports import report, reporting
 
-prometheus = pytest.importorskip("rqfast.observe.prometheus", exc_type=ImportError)
+pytest.importorskip("prometheus_client")
+prometheus = pytest.importorskip("rqfast.observe.prometheus")
 
 DAY, START = 86_400, "rqfast_subscription_"
 
