@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import random
 
 import pytest
 
@@ -14,18 +15,23 @@ from tests.subscriptions.workers import burst, fill, insert, kit, make_table
 from tests.support.place import run, until
 
 each_form = pytest.mark.parametrize("depth", [None, 500], ids=["batch", "batch and run"])
+RETRIES = [None, Retry(60), Retry(60, count=False), RetryAfter(60), RetryAfter(60, count=False)]
+each_outcome = pytest.mark.parametrize("outcome", [*RETRIES, Dead("no"), Drop(), Ack()], ids=str)
+# What the manual promises for one round of a batch.
+MAX_CALLS = 25
 
 
 class Target:
     """A handler that fails while the target is down, and for bad numbers."""
 
     def __init__(self, is_down=False, bad=()):
-        self.is_down, self.bad, self.calls = is_down, set(bad), []
+        self.is_down, self.bad, self.calls, self.stored = is_down, set(bad), [], []
 
     async def __call__(self, numbers: list[int]):
         self.calls.append(numbers)
         if self.is_down or self.bad & set(numbers):
             raise ConnectionError
+        self.stored += numbers
 
     def take_sizes(self):
         calls, self.calls = self.calls, []
@@ -123,19 +129,85 @@ def test_without_runs_the_first_failures_retry_the_whole_batch():
         assert target.take_sizes() == [16, 8, 4, 2, 1, 1, 2, 4, 8] and test.counts.acked == 15
 
 
+@each_form
+@each_outcome
+def test_a_bad_message_neither_stops_nor_reorders_other_groups(depth, outcome):
+    target = Target(bad={0})
+    with kit(target, batch=500, run=depth, backoff=60, on_error=lambda *_: outcome, **capped(5)) as test:
+        publish(test, 45, 9)
+        if depth is None and outcome in (None, Retry(60)):
+            test.advance(121)
+    for group in range(1, 9):
+        assert [n for n in target.stored if n % 9 == group] == list(range(group, 45, 9))
+
+
+@each_form
+@pytest.mark.parametrize("outcome", [Retry(600, count=False), RetryAfter(600)], ids=str)
+def test_nor_does_one_that_the_database_refuses(place, depth, outcome):
+    table = make_table(place)
+
+    def store(numbers: list[int]):
+        return insert(table, [number or -1 for number in numbers])
+
+    run(fill(place, 27, 9))
+    run(burst(place, store, batch=500, run=depth, on_error=lambda *_: outcome))
+    for group in range(1, 9):
+        stored = place.sql(f"SELECT n FROM {table} WHERE n%9={group} ORDER BY rowid")
+        assert stored == [(n,) for n in range(group, 27, 9)]
+
+
+@each_form
+@pytest.mark.parametrize("outcome", [None, Retry(60, count=False), Dead("no")], ids=str)
+@pytest.mark.parametrize("healthy", [7, 59])
+def test_a_healthy_group_among_failing_ones_is_served(depth, outcome, healthy):
+    target = Target(bad=set(range(60)) - {healthy})
+    with kit(target, batch=60, run=depth, backoff=60, on_error=lambda *_: outcome) as test:
+        publish(test, 60, 60)
+        test.advance(6 * 60)
+        assert target.stored == [healthy]
+
+
 @pytest.mark.parametrize(("depth", "groups"), [(None, 100), (100, 100), (100, 1), (100, 4)])
-@pytest.mark.parametrize("outcome", [Retry(60), Retry(60, count=False), RetryAfter(60)], ids=str)
-def test_a_retry_of_on_error_holds_for_the_whole_batch(depth, groups, outcome):
+@each_outcome
+def test_no_outcome_of_on_error_makes_many_calls_in_an_outage(depth, groups, outcome):
     target = Target(is_down=True)
-    with kit(target, batch=100, run=depth, on_error=lambda *_: outcome, **capped(8)) as test:
+    with kit(target, batch=100, run=depth, backoff=60, on_error=lambda *_: outcome, **capped(8)) as test:
         publish(test, 100, groups)
-        test.advance(250)
-        # The size of a claim of runs adapts, so a batch can come in two claims.
-        sizes = target.take_sizes()
-        assert len(sizes) <= 5 * (2 if depth else 1) and sizes[0] == 100
+        assert len(target.take_sizes()) <= MAX_CALLS
+        for _ in range(3):
+            test.advance(61)
+            # The size of a claim of runs adapts, so a batch can come in two claims.
+            assert 0 < len(target.take_sizes()) <= MAX_CALLS * (2 if depth and groups > 1 else 1)
         target.is_down = False
-        test.advance(60)
-        assert test.counts.acked == 100
+        test.advance(61)
+        assert test.counts.handled == 100 and len(target.calls) <= 4
+        assert len(target.stored) == 100 or outcome not in RETRIES
+
+
+def test_random_delays_of_on_error_do_not_scatter_a_batch():
+    target, dice = Target(is_down=True), random.Random(0)
+    with kit(target, batch=100, on_error=lambda *_: Retry(dice.uniform(30, 60), count=False)) as test:
+        publish(test, 100, 100)
+        target.is_down, target.calls = False, []
+        test.advance(61)
+        assert max(target.take_sizes()) >= 100 - MAX_CALLS
+
+
+@pytest.mark.parametrize("attempts", [1, 5])
+@pytest.mark.parametrize("is_refused", [False, True], ids=["raises", "is refused"])
+@pytest.mark.parametrize("on_error", [None, lambda *_: Retry(600)], ids=["default", "on_error"])
+def test_a_failed_call_is_logged_once(place, caplog, attempts, is_refused, on_error):
+    table = make_table(place)
+
+    def store(numbers: list[int]):
+        assert is_refused
+        return insert(table, [-1])
+
+    run(fill(place, 30, 30))
+    counts = run(burst(place, store, batch=30, backoff=600, on_error=on_error, **capped(attempts)))
+    assert (counts.dead if attempts == 1 else counts.retried) == 30
+    [line] = [one for one in caplog.messages if "failed" in one or "on_error" in one]
+    assert "a batch of 30 messages" in line
 
 
 def test_on_error_cannot_keep_a_batch_behind_one_message_forever():
@@ -154,7 +226,7 @@ def test_a_target_that_is_down_gets_few_calls_and_then_a_full_batch(embedded_pla
         await fill(place, 500, 500)
         async with place.connect() as queue:
             for _ in range(4):
-                assert (await burst(place, target, **options)).retried == 500 and len(target.take_sizes()) <= 14
+                assert (await burst(place, target, **options)).retried == 500 and len(target.take_sizes()) <= MAX_CALLS
                 assert len({one.until for one in await queue.groups(limit=500)}) == 1
                 await queue.release([f"g{n}" for n in range(500)])
         target.is_down = False
@@ -172,7 +244,7 @@ def test_a_database_that_refuses_everything_gets_few_calls(embedded_place):
         return insert(table, [-1])
 
     run(fill(embedded_place, 500, 500))
-    assert run(burst(embedded_place, store, batch=500, run=500, backoff=600)).retried == 500 and len(sizes) <= 14
+    assert run(burst(embedded_place, store, batch=500, run=500, backoff=600)).retried == 500 and len(sizes) <= MAX_CALLS
 
 
 @each_form

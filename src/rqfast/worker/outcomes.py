@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from asyncio import Future
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, fields
 from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
 
@@ -117,11 +117,18 @@ class BatchAck(Ack):
         deliveries: the messages.
         is_watched: whether their slot waits to take them back if the database refuses the transaction.
         refusal: why the database did.
+        after_refusal: chooses the outcomes of the messages if their slot does not wait.
     """
 
-    def __init__(self, ack: Ack, deliveries: list[Delivery]) -> None:
+    def __init__(
+        self,
+        ack: Ack,
+        deliveries: list[Delivery],
+        after_refusal: Callable[[list[Delivery], BaseException], Awaitable[dict[Delivery, Outcome]]],
+    ) -> None:
         super().__init__(publish=ack.publish, with_statements=ack.with_statements)
         self.deliveries = deliveries
+        self.after_refusal = after_refusal
         self.is_watched: bool = False
         self.refusal: BaseException | None = None
 
@@ -295,8 +302,8 @@ OUTCOMES: tuple[type[Outcome], ...] = (Ack, RetryAfter, Retry, Sleep, Drop, Dead
 FINAL_OUTCOMES: frozenset[str] = frozenset(one.__name__ for one in OUTCOMES if one.is_final)
 """The names of the final outcomes, as in `Event.outcome`."""
 
-HandlerResult: TypeAlias = Outcome | Sequence[Outcome | None] | None
-"""What a handler returns: an outcome or None. The handler of a batch can also return one for each message."""
+HandlerResult: TypeAlias = Outcome | Sequence[Exception | None] | None
+"""What a handler returns: an outcome or None. With a batch, it can return one, or an error, for each message."""
 
 
 def as_outcome(value: object) -> Outcome:

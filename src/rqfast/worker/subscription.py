@@ -70,7 +70,8 @@ class Subscription(OldSubscription):
         visibility: the length of a lease in seconds. The worker extends it while the handler runs. By default, as
             long as the worker says.
         batch: how many messages the handler gets at most, as a list. Without `run`, they belong to different groups.
-            By default, it gets one message, not a list.
+            By default, it gets one message, not a list. If a call fails, the handler is called again with parts of
+            the list, also for messages that it has handled. To avoid that, return an outcome for each message.
         run: how many consecutive messages of one group are claimed at most. The handler gets them one after the other,
             or with `batch` in one list, and they are acknowledged together. This is for busy groups. By default, each
             message is claimed alone.

@@ -1,23 +1,19 @@
-"""Decides whether a call that has failed with several messages is retried as a whole, or split to find the cause."""
+"""Chooses the outcomes after a failed call of a batch. Only a message that has failed alone is ended or moved."""
 
 from __future__ import annotations
 
 import logging
-from collections import Counter
 
 from ...text import handler_exc_info
 from ..delivery import Delivery
-from ..outcomes import Outcome, RetryAfter
+from ..outcomes import Outcome, Retry
 from ..settle.failures import FailurePolicy, retry_for
 from ..subscription import Subscription
-from .batch_parts import heads_of, run_of
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
-# Without `run=`, a batch is split from this attempt on.
-SPLIT_FROM = 3
-# The same if `on_error` keeps choosing counted retries. Otherwise, one message could block its batch forever.
-SPLIT_CHOSEN_FROM = 10
+# Without `run=`, a counted retry in this many first attempts applies to the whole batch.
+WHOLE_ATTEMPTS = 2
 
 
 class BatchFailures:
@@ -31,46 +27,70 @@ class BatchFailures:
         self._was_split = False
 
     async def outcomes(self, part: list[Delivery], error: BaseException) -> dict[Delivery, Outcome] | None:
-        """Return the outcome for the first message of each run of a failed call, or None if it must be split."""
-        policy = self._policy
-        if len(part) == 1 or self._subscription.max_attempts == 1:
-            return {one: await policy.failed(one, error, delays=self._delays) for one in part}
-        outcomes = {}
-        for one in heads_of(part):
-            chosen = await policy.ask_on_error(one, error)
-            outcome = outcomes[one] = chosen or policy.retry(one, error, self._delays)
-            first = SPLIT_CHOSEN_FROM if chosen else 1 if self._subscription.run else SPLIT_FROM
-            if policy.is_final(one, outcome) or (outcome.count and policy.attempt(one) >= first):
-                policy.counts.failed += 1
-                if not self._was_split:
-                    self._was_split = True
-                    self._log(part, error, "calling it with smaller ones to find the cause")
-                return None
-        return self._accept(part, outcomes, error)
-
-    async def retries(self, part: list[Delivery], error: BaseException) -> dict[Delivery, Outcome]:
-        """Return retries for messages that have failed together, and that get no further call now."""
-        policy, outcomes = self._policy, {}
-        for one in heads_of(part):
-            outcome = await policy.ask_on_error(one, error) or policy.retry(one, error, self._delays)
-            outcomes[one] = policy.spare(one, outcome, error)
-        return self._accept(part, outcomes, error) if part else {}
-
-    def _accept(
-        self, part: list[Delivery], outcomes: dict[Delivery, Outcome], error: BaseException
-    ) -> dict[Delivery, Outcome]:
-        sizes = Counter(map(run_of, part))
-        self._policy.counts.failed += len(outcomes)
-        for one, outcome in outcomes.items():
-            one.fail(error)
-            if isinstance(outcome, RetryAfter) and sizes[run_of(one)] > 1:
-                # The rest of its run would come again at once.
-                outcomes[one] = retry_for(error, outcome.delay, outcome.count)
-        self._log(part, error, outcomes[part[0]].action)
+        """Return the outcome for each message of a failed call, or None if it must be split."""
+        policy, first = self._policy, part[0]
+        if len(part) == 1:
+            return {first: await policy.failed(first, error, delays=self._delays)}
+        outcomes = None
+        if not self._was_split:
+            outcomes = await self._for_whole_batch(part, error)
+            action = "calling it with smaller ones to find the cause"
+            first.handler_variables().run(
+                log.error, "%s: handler failed for a batch of %d messages, %s", self._subscription.name, len(part),
+                policy.describe(first, outcomes[first]) if outcomes else action,
+                exc_info=handler_exc_info(error), extra=first.log_fields,
+            )  # fmt: skip
+        if outcomes is None:
+            self._was_split = True
+            policy.counts.failed += 1
         return outcomes
 
-    def _log(self, part: list[Delivery], error: BaseException, action: str) -> None:
-        part[0].handler_variables().run(
-            log.error, "%s: handler failed for a batch of %d messages, %s", self._subscription.name, len(part), action,
-            exc_info=handler_exc_info(error), extra=part[0].log_fields,
+    async def after_refusal(self, batch: list[Delivery], error: BaseException) -> dict[Delivery, Outcome]:
+        """Like `outcomes`, for a batch that has left its slot. To be split, it must come again."""
+        return await self.outcomes(batch, error) or dict.fromkeys(batch, retry_for(error, 0.0, False))
+
+    async def retries(self, heads: list[Delivery], error: BaseException) -> dict[Delivery, Outcome]:
+        """Return retries for messages that get no further call now, because the target seems down.
+
+        Those in the same attempt share one, so they come again together.
+        """
+        shared: dict[int, Outcome] = {}
+        outcomes = {}
+        for one in heads:
+            if (attempt := self._policy.attempt(one)) not in shared:
+                shared[attempt] = await self._retry_in_place(one, error)
+            outcomes[one] = shared[attempt]
+        log.warning(
+            "%s: too many calls in a row have failed; the other %d groups of the batch wait, %s",
+            self._subscription.name, len({one.group_id for one in heads}), outcomes[heads[0]].action,
         )  # fmt: skip
+        return self._accept(outcomes, error)
+
+    async def _for_whole_batch(self, batch: list[Delivery], error: BaseException) -> dict[Delivery, Outcome] | None:
+        """Return the outcomes in the two cases in which a batch is not split."""
+        if self._subscription.max_attempts == 1:
+            return self._accept({one: await self._choose(one, error) for one in batch}, error)
+        if self._subscription.run or max(map(self._policy.attempt, batch)) > WHOLE_ATTEMPTS:
+            return None
+        outcomes = {}
+        for one in batch:
+            outcome = outcomes[one] = await self._choose(one, error)
+            if not (isinstance(outcome, Retry) and outcome.count) or self._policy.gives_up(one, outcome):
+                return None
+        return self._accept(outcomes, error)
+
+    async def _retry_in_place(self, delivery: Delivery, error: BaseException) -> Retry:
+        outcome = await self._choose(delivery, error)
+        if not outcome.is_final:
+            return retry_for(error, outcome.delay, outcome.count and not self._policy.gives_up(delivery, outcome))
+        has_backoff = self._subscription.backoff is not None
+        return retry_for(error, self._policy.retry(delivery, error, self._delays).delay if has_backoff else 0.0, False)
+
+    async def _choose(self, delivery: Delivery, error: BaseException) -> Outcome:
+        return await self._policy.ask_on_error(delivery, error) or self._policy.retry(delivery, error, self._delays)
+
+    def _accept(self, outcomes: dict[Delivery, Outcome], error: BaseException) -> dict[Delivery, Outcome]:
+        self._policy.counts.failed += len(outcomes)
+        for one in outcomes:
+            one.fail(error)
+        return outcomes

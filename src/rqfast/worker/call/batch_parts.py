@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import random
+from collections import OrderedDict
 from collections.abc import Hashable
+from itertools import count
 
 from ..delivery import Delivery, State
+from ..settle.failures import MAX_REMEMBERED
 
-# After this many failed parts in a row, single messages from all over the batch show whether anything works.
-PROBE_AFTER = 2
-# After this many, the target counts as down. It takes more if a call of this batch has succeeded.
-DOWN_AFTER, DOWN_AFTER_SUCCESS = 5, 12
-# Multiples of this fraction are spread evenly between 0 and 1.
-GOLDEN_RATIO = 0.618
+# After this many failed calls in a row, halving stops. Calls for single messages, or probes, look for one that works.
+PROBE_AFTER = 10
+# After this many, the target counts as down. The manual promises 25, because messages that come again at once (after a
+# refused commit, or behind a `RetryAfter`) need a few more calls.
+DOWN_AFTER = 20
 
 
 def run_of(delivery: Delivery) -> Hashable:
@@ -27,47 +30,108 @@ def heads_of(deliveries: list[Delivery]) -> list[Delivery]:
     return list(heads.values())
 
 
+class FailedGroups:
+    """The groups of a subscription in which a message has failed alone.
+
+    A round has too few calls to try each group of a large batch. This lets the next round continue with the others.
+
+    Attributes:
+        spent: for the messages that come again at once behind a moved one, the failed calls of their round, by seq.
+    """
+
+    def __init__(self) -> None:
+        self._turns: OrderedDict[Hashable, int] = OrderedDict()
+        self._counter = count(1)
+        self.spent: dict[Hashable, int] = {}
+
+    def turn(self, delivery: Delivery) -> int:
+        """Return 0 if the group of a message has not failed. The later it has, the higher the number."""
+        return self._turns.get(_key(delivery), 0)
+
+    def add(self, delivery: Delivery) -> None:
+        self.remove(delivery)
+        self._turns[_key(delivery)] = next(self._counter)
+        if len(self._turns) > MAX_REMEMBERED:
+            self._turns.popitem(last=False)
+        if len(self.spent) > MAX_REMEMBERED:
+            self.spent.clear()  # Other workers have claimed these messages.
+
+    def remove(self, delivery: Delivery) -> None:
+        self._turns.pop(_key(delivery), None)
+
+
+def _key(delivery: Delivery) -> Hashable:
+    return delivery.group_id if delivery.subscription.inbox is None else delivery.message.seq
+
+
 class BatchParts:
     """The lists that still need a call. Each run keeps its order in them."""
 
-    def __init__(self, batch: list[Delivery]) -> None:
+    def __init__(self, batch: list[Delivery], failed: FailedGroups) -> None:
         # The last one is next.
         self._parts = [batch]
+        self._failed = failed
         self._failures = 0
-        self._max_failures = DOWN_AFTER
+        self._has_failed = self._is_probing = False
+        self._behind_moved: list[Delivery] = []
 
     def __bool__(self) -> bool:
         return bool(self._parts)
 
     @property
     def is_target_down(self) -> bool:
-        return self._failures >= self._max_failures
+        return self._failures >= DOWN_AFTER
 
-    def on_success(self) -> None:
-        self._failures, self._max_failures = 0, DOWN_AFTER_SUCCESS
+    def on_success(self, part: list[Delivery]) -> None:
+        self._failures, self._is_probing = 0, False
+        for one in part if self._has_failed else ():
+            self._failed.remove(one)
 
-    def on_failure(self) -> None:
-        """Note a failed call whose messages are not split."""
+    def on_failure(self, part: list[Delivery], is_moved: bool) -> None:
+        """Note a failed call. `is_moved` says that its message gets a `RetryAfter`."""
+        if not self._has_failed:
+            self._has_failed = True
+            self._failures = min([self._failed.spent.pop(one.message.seq, 0) for one in heads_of(part)])
         self._failures += 1
+        self._is_probing |= self._failures >= PROBE_AFTER
+        if len(part) == 1:
+            self._failed.add(part[0])
+        if is_moved:
+            self._behind_moved += self._run_left(part[0])[:1]
+
+    def on_end(self) -> None:
+        for one in self._behind_moved:
+            self._failed.spent[one.message.seq] = self._failures
 
     def put(self, *parts: list[Delivery]) -> None:
         """Add lists that come next, in this order."""
         self._parts += filter(None, reversed(parts))
 
     def split(self, part: list[Delivery]) -> None:
-        self.put(part[: len(part) // 2], part[len(part) // 2 :])
+        """Set the groups that have failed before apart from the others, or else make two halves."""
+        failed = [one for one in part if self._failed.turn(one)]
+        self._is_probing |= len(heads_of(failed)) > 1
+        if 0 < len(failed) < len(part):
+            self.put([one for one in part if not self._failed.turn(one)], failed)
+        else:
+            self.put(part[: len(part) // 2], part[len(part) // 2 :])
 
     def take(self) -> list[Delivery]:
         """Remove and return the next list. It may be empty."""
-        if self._failures < PROBE_AFTER or not (heads := heads_of(self._left())):
-            return [one for one in self._parts.pop() if one.state is not State.FINISHED]
-        probe = heads[int(self._failures * GOLDEN_RATIO % 1 * len(heads))]
-        self._parts = [rest for part in self._parts if (rest := [one for one in part if one is not probe])]
-        return [probe]
+        if self._is_probing and (heads := heads_of(self._left())):
+            # Chance decides between equals, because a worker that has just started knows of no failures.
+            probe, *behind = self._run_left(min(heads, key=lambda one: (self._failed.turn(one), random.random())))
+            run = {probe, *behind}
+            self._parts = [rest for part in self._parts if (rest := [one for one in part if one not in run])]
+            self.put([probe], behind)
+        return [one for one in self._parts.pop() if one.state is not State.FINISHED]
 
     def take_all(self) -> list[Delivery]:
         left, self._parts = self._left(), []
         return left
+
+    def _run_left(self, delivery: Delivery) -> list[Delivery]:
+        return [one for one in self._left() if run_of(one) == run_of(delivery)]
 
     def _left(self) -> list[Delivery]:
         return [one for part in reversed(self._parts) for one in part if one.state is not State.FINISHED]

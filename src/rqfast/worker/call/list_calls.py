@@ -8,11 +8,11 @@ from typing import Any
 
 from ..._core import has_expired
 from ..delivery import Delivery, State, messages_of
-from ..outcomes import Ack, BatchAck, Outcome, is_plain_ack
+from ..outcomes import Ack, BatchAck, Outcome, RetryAfter, is_plain_ack
 from ..settle.failures import is_failure
 from ..work import Work
 from .batch_failures import BatchFailures
-from .batch_parts import BatchParts, heads_of, run_of
+from .batch_parts import BatchParts, FailedGroups, heads_of, run_of
 from .handler import CallResult, HandlerRunner
 
 
@@ -22,19 +22,20 @@ class ListCalls:
     def __init__(self, work: Work, runner: HandlerRunner) -> None:
         self._work = work
         self._runner = runner
+        self._failed = FailedGroups()
 
     async def run(self, deliveries: list[Delivery], waited: float) -> None:
         """Handle a batch. `waited` is how long the slot was free, in seconds."""
-        await Batch(self._work, self._runner, deliveries).run(waited)
+        await Batch(self._work, self._runner, deliveries, self._failed).run(waited)
 
 
 class Batch:
-    """The calls for one batch. If one fails, `BatchFailures` says whether its halves get a call each.
+    """The calls for one batch. If one fails, `BatchFailures` says whether it is split.
 
     The head of a run stands for all its messages, unless each needs a context, an event or an outcome of its own.
     """
 
-    def __init__(self, work: Work, runner: HandlerRunner, heads: list[Delivery]) -> None:
+    def __init__(self, work: Work, runner: HandlerRunner, heads: list[Delivery], failed: FailedGroups) -> None:
         self._work = work
         self._settler = work.settler
         self._runner = runner
@@ -42,7 +43,7 @@ class Batch:
         self._all = heads
         if work.subscription.signature.takes_context or work.events.has_hooks or any(one.pasts for one in heads):
             self._expand(heads)
-        self._parts = BatchParts(self._all)
+        self._parts = BatchParts(self._all, failed)
         self._failures = BatchFailures(work.subscription, work.settler.failures)
         # Retries of calls that have failed in a row. They are saved together, so that they come again as one batch.
         self._retries: dict[Delivery, Outcome] = {}
@@ -60,6 +61,7 @@ class Batch:
                         if not work.may_start():
                             self._settler.unclaim(self._parts.take_all())
             finally:
+                self._parts.on_end()
                 self._add_retries()
                 self._end_runs()
 
@@ -75,7 +77,7 @@ class Batch:
         if result is not None and not isinstance(result, Outcome | list):
             await self._on_failure(self._expand(part), result)
             return
-        self._parts.on_success()
+        self._parts.on_success(part)
         self._add_retries()
         if isinstance(result, Outcome) and is_plain_ack(result):
             await self._save([(one, result) for one in part if self._runner.is_valid(one)])
@@ -146,20 +148,19 @@ class Batch:
         if not valid:
             return
         outcomes = await self._failures.outcomes(part, error)
+        self._parts.on_failure(part, outcomes is not None and isinstance(outcomes[part[0]], RetryAfter))
         if outcomes is None:
             for one in part:
                 one.restart()
             self._parts.split(part)
-            return
-        self._parts.on_failure()
-        await self._fail({one: outcome for one, outcome in outcomes.items() if run_of(one) in valid})
-        # A final outcome of `on_error` blames the message, not the target.
-        if self._parts.is_target_down and not any(one.is_final for one in outcomes.values()):
+        else:
+            await self._fail({one: outcome for one, outcome in outcomes.items() if run_of(one) in valid})
+        if self._parts.is_target_down:
             self._end_runs()
-            left = self._parts.take_all()
-            self._settler.unclaim([one for one in heads_of(left) if not one.has_started])
-            self._end_runs()
-            await self._fail(await self._failures.retries([one for one in left if one.state is State.STARTING], error))
+            heads = heads_of(self._parts.take_all())
+            self._settler.unclaim([one for one in heads if not one.has_started])
+            if called := [one for one in heads if one.has_started]:
+                await self._fail(await self._failures.retries(called, error))
 
     async def _fail(self, chosen: dict[Delivery, Outcome]) -> None:
         outcomes = [(one, own) for one, result in chosen.items() if (own := await self._runner.to_outcome(one, result))]
@@ -206,11 +207,13 @@ class Batch:
         if any(one.lease_lost or one.state is State.FINISHED for one in part):
             self._settler.unclaim([one for one in part if self._runner.is_valid(one)])
             return None
-        if _is_one(part) and not self._parts:
+        if _is_one(self._all):
             return result
-        ack = BatchAck(result, part)
-        # Waiting costs the slot a round trip. Without runs, a first failure would not be split anyway.
-        ack.is_watched = self._has_runs or len(part) < len(self._all) or any(one.message.attempts > 1 for one in part)
+        ack = BatchAck(result, part, self._failures.after_refusal)
+        # Waiting costs the slot a round trip. Without runs, a first failure is usually not split.
+        ack.is_watched = (
+            self._has_runs or len(part) < len(self._all) or any(map(self._settler.failures.was_retried, part))
+        )
         try:
             self._add([(one, ack) for one in part])
             if ack.is_watched and ack.refusal is None:

@@ -82,6 +82,10 @@ class FailurePolicy:
         attempt, _, has_crashed = self._retried.get(message.seq, Retried())
         return 0 < attempt == message.attempts - 1 and not has_crashed
 
+    def was_retried(self, delivery: Delivery) -> bool:
+        """Return whether a message has had an earlier attempt, or an uncounted retry in this process."""
+        return delivery.message.attempts > 1 or delivery.message.seq in self._retried
+
     def _remember(self, delivery: Delivery, outcome: Outcome) -> None:
         failures = 0 if delivery.error is None else self._failures_in_a_row(delivery)
         attempt = delivery.counted_attempt - (not outcome.count)
@@ -100,15 +104,9 @@ class FailurePolicy:
         error: BaseException,
         *,
         use_on_error: bool = True,
-        is_shared: bool = False,
         delays: dict[int, float] | None = None,
     ) -> Outcome:
-        """Return the outcome of a message whose handler raised an exception.
-
-        Args:
-            is_shared: whether another message of its batch may be the cause.
-            delays: see `retry`.
-        """
+        """Return the outcome of a message whose handler raised an exception. See `retry` for `delays`."""
         self.counts.failed += 1
         delivery.fail(error)
         has_on_error = use_on_error and self._subscription.on_error is not None
@@ -125,15 +123,13 @@ class FailurePolicy:
             report("calling on_error")
             chosen = await self.ask_on_error(delivery, error)
         outcome = chosen or self.retry(delivery, error, delays)
-        if is_shared and self._subscription.max_attempts != 1:
-            outcome = self.spare(delivery, outcome, error)
         if has_on_error:
             variables.run(
                 log.warning, "%s: on_error was called for %s, %s", self._name, delivery,
-                self._describe(delivery, outcome), extra=delivery.log_fields,
+                self.describe(delivery, outcome), extra=delivery.log_fields,
             )  # fmt: skip
         else:
-            report(self._describe(delivery, outcome))
+            report(self.describe(delivery, outcome))
         return outcome
 
     def retry(self, delivery: Delivery, error: BaseException, delays: dict[int, float] | None = None) -> Retry:
@@ -150,16 +146,6 @@ class FailurePolicy:
         if delays is not None:
             delay = delays.setdefault(self.attempt(delivery), delay)
         return retry_for(error, delay, not delivery.is_outage(error))
-
-    def spare(self, delivery: Delivery, outcome: Outcome, error: BaseException) -> Outcome:
-        """Return an outcome that does not end a message, because it has not failed alone."""
-        if not self.is_final(delivery, outcome):
-            return outcome
-        return retry_for(error, outcome.delay, not self._gives_up(delivery, Retry()))
-
-    def is_final(self, delivery: Delivery, outcome: Outcome) -> bool:
-        """Return whether an outcome ends a message, by itself or through `max_attempts`."""
-        return outcome.is_final or self._gives_up(delivery, outcome)
 
     async def ask_on_error(self, delivery: Delivery, error: BaseException) -> Outcome | None:
         """Return the outcome that `on_error` chooses. None means the usual one."""
@@ -227,7 +213,7 @@ class FailurePolicy:
             has_limit = self._subscription.max_attempts is not None
             outcome = Dead(reason) if has_limit else retry_for(error, self._visibility, True)
         log.error(
-            "%s: %s %s, %s: %s", self._name, what, delivery, self._describe(delivery, outcome), describe_for_log(error),
+            "%s: %s %s, %s: %s", self._name, what, delivery, self.describe(delivery, outcome), describe_for_log(error),
             extra=delivery.log_fields,
         )  # fmt: skip
         if isinstance(outcome, Dead):
@@ -247,7 +233,7 @@ class FailurePolicy:
         outcome = Dead(f"delivered {times} before, and max_attempts is {limit}{NOT_TRIED_AGAIN}")
         cause = f" after {delivery.crashes} crashes" if delivery.crashes > 1 else ""
         log.warning(
-            "%s: not handling %s%s, %s", self._name, delivery, cause, self._describe(delivery, outcome),
+            "%s: not handling %s%s, %s", self._name, delivery, cause, self.describe(delivery, outcome),
             extra=delivery.log_fields,
         )  # fmt: skip
         return outcome
@@ -257,7 +243,7 @@ class FailurePolicy:
         if not outcome.is_final:
             self._remember(delivery, outcome)
             outcome = _unsavable(delivery) or outcome
-        if self._gives_up(delivery, outcome):
+        if self.gives_up(delivery, outcome):
             verb = "not done" if outcome.error is None else "failed"
             return _dead(f"{verb} after {_attempts(delivery)}", outcome.error)
         if isinstance(outcome, Ack) and delivery.has_effects:
@@ -267,15 +253,16 @@ class FailurePolicy:
             )
         return outcome
 
-    def _gives_up(self, delivery: Delivery, outcome: Outcome) -> bool:
+    def gives_up(self, delivery: Delivery, outcome: Outcome) -> bool:
+        """Return whether `max_attempts` turns this retry into a dead letter."""
         limit = self._subscription.max_attempts
         return not outcome.is_final and outcome.count and limit is not None and delivery.counted_attempt >= limit
 
-    def _describe(self, delivery: Delivery, outcome: Outcome) -> str:
+    def describe(self, delivery: Delivery, outcome: Outcome) -> str:
         """Describe for the log what the worker does next."""
         if not outcome.is_final:
             outcome = _unsavable(delivery) or outcome
-        if self._gives_up(delivery, outcome):
+        if self.gives_up(delivery, outcome):
             return f"giving up after {_attempts(delivery)}; {self._dead_letter_action()}"
         if isinstance(outcome, Dead):
             return f"{self._dead_letter_action()}: {outcome.reason!r}"

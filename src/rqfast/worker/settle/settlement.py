@@ -71,7 +71,7 @@ class Settler:
         self._sent: dict[Future[Any], list[Delivery]] = {}
         self._saving: list[Future[Any]] = []
         self._sending = asyncio.Event()
-        self._refusals: set[asyncio.Task[None]] = set()
+        self._refusals: dict[asyncio.Task[None], list[Delivery]] = {}
         self._waiters: dict[Delivery, asyncio.Event] = {}
         self._error: RqfastError | None = None
         self._repeated: list[Delivery] = []
@@ -89,7 +89,7 @@ class Settler:
     @property
     def unfinished(self) -> int:
         """How many settlements have failed so far. Their messages still take room."""
-        return len(self._again) + len(self._repeated) + len(self._refusals)
+        return len(self._again) + len(self._repeated) + sum(map(len, self._refusals.values()))
 
     # -- collecting ---------------------------------------------------------------------------------------
 
@@ -335,9 +335,11 @@ class Settler:
             )  # fmt: skip
             self._settled(delivery)
         else:
-            task = self._loop.create_task(self._after_refusal(delivery, outcome, error))
-            self._refusals.add(task)
-            task.add_done_callback(partial(self._on_refusal_handled, delivery))
+            refused = outcome.deliveries if type(outcome) is BatchAck else [delivery]
+            if delivery is refused[-1]:
+                task = self._loop.create_task(self._after_refusal(delivery, outcome, error))
+                self._refusals[task] = refused
+                task.add_done_callback(self._on_refusal_handled)
 
     async def _after_refusal(self, delivery: Delivery, outcome: Outcome, error: BaseException) -> None:
         """Choose the next outcome to try. `on_error` is called once, because its outcome may be refused as well."""
@@ -348,23 +350,24 @@ class Settler:
                 self._name, delivery, self._visibility, error,
             )  # fmt: skip
             delivery.outcome = Retry(self._visibility)
+        elif type(outcome) is BatchAck:
+            for one, chosen in (await outcome.after_refusal(outcome.deliveries, error)).items():
+                one.outcome = self.failures.finalize(one, chosen)
         else:
-            is_shared = type(outcome) is BatchAck and len(outcome.deliveries) > 1
-            outcome = await self.failures.failed(
-                delivery, error, use_on_error=not delivery.was_refused, is_shared=is_shared
-            )
+            outcome = await self.failures.failed(delivery, error, use_on_error=not delivery.was_refused)
             delivery.outcome = self.failures.finalize(delivery, outcome)
 
-    def _on_refusal_handled(self, delivery: Delivery, task: asyncio.Task[None]) -> None:
-        self._refusals.discard(task)
-        delivery.was_refused = True
+    def _on_refusal_handled(self, task: asyncio.Task[None]) -> None:
+        refused = self._refusals.pop(task)
         if task.cancelled():
-            self.unclaim([delivery])
+            self.unclaim(refused)
         elif (error := task.exception()) is not None:
-            self.unclaim([delivery])
+            self.unclaim(refused)
             self._on_fatal(error)
         else:
-            self.add(delivery)
+            for delivery in refused:
+                delivery.was_refused = True
+                self.add(delivery)
 
     def lose(self, delivery: Delivery) -> None:
         """Finish a message whose lease was lost."""
