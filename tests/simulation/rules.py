@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections import Counter, defaultdict
 from itertools import pairwise
 from math import inf
 
-from tests.simulation.scenarios import HOUR
-from tests.simulation.world import RETRY_SECONDS, VISIBILITY
+from tests.simulation.scenarios import HOUR, RETRY_SECONDS
+from tests.simulation.world import VISIBILITY
 from tests.support.machine import REQUEST_TIMEOUT
 
 RULES = []
@@ -40,6 +41,22 @@ def counted_crashes(record):
     return [one for n, one in enumerate(record.interruptions) if not n or record in one.charged]
 
 
+def is_to_blame(record):
+    """Return whether a message has failed alone, or in a batch that must not be split."""
+    is_whole = record.job.service.max_attempts == 1
+    return any(call.result == "failed" and (is_whole or len(call.attempts) == 1) for call in record.calls)
+
+
+def may_be_moved(record):
+    return record.job.service.on_error in ("move", "move forever") and is_to_blame(record)
+
+
+def was_dropped(record):
+    return (
+        record.job.service.on_error in ("ack", "drop") and is_to_blame(record) and record.calls[-1].result == "failed"
+    )
+
+
 # -- order, loss and effects ------------------------------------------------------------------------------
 
 
@@ -51,14 +68,15 @@ def no_worker_fails(world):
 @rule
 def no_message_is_lost(world):
     for record in world.records.values():
-        if record.ended == inf or not (record.reason or any(call.result == "done" for call in record.calls)):
+        is_done = any(call.result == "done" for call in record.calls)
+        if record.ended == inf or not (record.reason or is_done or was_dropped(record)):
             yield record
 
 
 @rule
 def each_group_keeps_its_order(world):
     for records in by_group(one for one in world.records.values() if one.calls and one.reason != "expired"):
-        for record, following in pairwise(records):
+        for record, following in pairwise(one for one in records if not may_be_moved(one)):
             earliest = record.calls[0].began if "run" in record.job.service.options else record.ended - 0.001
             if following.calls[0].began < earliest or following.ended < record.ended:
                 yield record, following
@@ -70,9 +88,10 @@ def each_group_keeps_its_order(world):
 @rule
 def effects_commit_once_and_in_order(world):
     done = [one for one in world.records.values() if one.job.service.has_effects and not one.reason]
-    committed = {records[0].job.group: records for records in by_group(world.effects)}
-    yield from (records for records in by_group(done) if committed.pop(records[0].job.group, None) != records)
-    yield from committed
+    done = [one for one in done if not was_dropped(one)]
+    yield from (Counter(done) - Counter(world.effects)) + (Counter(world.effects) - Counter(done))
+    for records in by_group(one for one in world.effects if not may_be_moved(one)):
+        yield from ((record, following) for record, following in pairwise(records) if following.seq < record.seq)
 
 
 @rule
@@ -146,10 +165,27 @@ def the_attempt_shows_repeated_work(world):
 def a_message_fails_alone_and_with_all_its_attempts(world):
     for record in world.records.values():
         limit, failed = record.job.service.max_attempts, [call for call in record.calls if call.result == "failed"]
-        if (record.reason or "").startswith(("failed", "refused")) and limit > 1:
+        if (record.reason or "").startswith(("failed", "not done", "refused")) and limit > 1:
             needed = 1 if record.reason == "refused" else limit
             if len(failed) < needed or all(len(call.attempts) > 1 for call in failed):
                 yield record
+
+
+@rule
+def a_good_message_fails_in_few_rounds(world):
+    """Two rounds may retry a batch whole. Then each process tries at least ten more of the failing groups in each."""
+    failing = Counter(
+        each[0].job.service for each in by_group(one for one in world.records.values() if not one.job.is_good)
+    )
+    for records in by_group(one for one in world.records.values() if one.job.service.max_attempts > 1):
+        first_since = 0.0
+        for record in records:
+            calls = [call for call in record.calls if call.began >= first_since]
+            rounds = Counter({bisect(record.claims, call.began): call.result for call in calls}.values())
+            processes = len({call.process for call in calls}) + len(world.outages)
+            if record.job.is_good and rounds["failed"] > 2 + processes * (1 + failing[record.job.service] // 10):
+                yield rounds, record
+            first_since = max(first_since, record.ended)
 
 
 @rule
@@ -175,7 +211,7 @@ def claims_per_delivery(world, service):
     """Return the claims for each message that went to a handler, was interrupted or became a dead letter."""
     records = [one for one in world.records.values() if one.job.service is service]
     used = sum(len(one.calls) + len(one.interruptions) + bool(one.reason) for one in records)
-    return sum(one.claims for one in records) / used
+    return sum(len(one.claims) for one in records) / used
 
 
 @rule
@@ -204,7 +240,7 @@ def waits(world, service):
             ready = max(free_at, record.job.at)
             for call in record.calls:
                 leased = [one.at + VISIBILITY for one in record.interruptions if one.at < call.began]
-                if not is_suspect(record, call):
+                if not is_suspect(record, call) and (call is record.calls[0] or not may_be_moved(record)):
                     yield record, max([ready, *leased]), call.began
                 # A batch keeps its messages while it is split.
                 is_split = call.result == "failed" and service.batch > 1

@@ -7,12 +7,26 @@ from dataclasses import dataclass, field
 from itertools import accumulate
 from math import inf
 
+from rqfast import Ack, Dead, Drop, Retry, RetryAfter
+
 HOUR = 3600
+RETRY_SECONDS = 3
+
+ON_ERROR = {
+    None: None,
+    "ack": Ack(),
+    "drop": Drop(),
+    "dead": Dead("refused"),
+    "retry": Retry(RETRY_SECONDS),
+    "retry forever": Retry(RETRY_SECONDS, count=False),
+    "move": RetryAfter(RETRY_SECONDS),
+    "move forever": RetryAfter(RETRY_SECONDS, count=False),
+}
 
 
 @dataclass(eq=False)
 class Service:
-    """A subscription. Its name is the prefix of its groups. `on_error` is "dead", "retry" or None."""
+    """A subscription. Its name is the prefix of its groups. `on_error` is a key of `ON_ERROR`."""
 
     name: str
     options: dict = field(default_factory=dict)
@@ -36,7 +50,10 @@ class Service:
 
 @dataclass(eq=False)
 class Job:
-    """A message, and what its handler does. `crashes`, `errors` and `waits` say for how many calls."""
+    """A message, and what its handler does. `crashes`, `errors` and `waits` say for how many calls.
+
+    With `is_broken`, it fails for as long as its service has a good message left.
+    """
 
     service: Service = field(repr=False)
     group: str
@@ -49,6 +66,11 @@ class Job:
     waits: int = 0
     has_step: bool = False
     sleep: float = 0.0
+    is_broken: bool = False
+
+    @property
+    def is_good(self):
+        return not (self.errors or self.is_broken)
 
 
 @dataclass
@@ -121,6 +143,25 @@ def _jobs(dice, service, longest):
     return jobs
 
 
+def _groups(service, count, depth, broken):
+    return [Job(service, f"{service.name}{n}", is_broken=n in broken) for _ in range(depth) for n in range(count)]
+
+
+def _add_failures(dice, scenario):
+    """Draw from all outcomes of `on_error`, and add a service with groups that always fail."""
+    pick, service = dice.choice, _service(dice, "z/")
+    if "batch" not in service.options and dice.random() < 0.8:
+        service.options["batch"] = pick([16, 100])
+    scenario.services.append(service)
+    for one in scenario.services:
+        one.on_error = pick(list(ON_ERROR))
+    for job in scenario.jobs:
+        if job.service.on_error in ("retry forever", "move forever"):
+            job.errors = min(job.errors, 4)
+    count, depth = pick([(8, 12), (40, 3), (100, 1)])
+    scenario.jobs[:0] = _groups(service, count, depth, dice.sample(range(count), pick([1, 3, count // 2, count - 1])))
+
+
 def drawn(seed):
     dice = random.Random(seed)
     pick = dice.choice
@@ -131,7 +172,7 @@ def drawn(seed):
         Incident(kind, dice.randrange(len(jobs)), pick([0, 0.003, 0.5, 30.2, longest / 2]), pick([1, 8, 100]))
         for kind in dice.choices(["kill", "kill", "deploy", "outage"], k=pick([0, 1, 2, 5]))
     ]
-    return Scenario(
+    scenario = Scenario(
         services,
         jobs,
         incidents,
@@ -140,6 +181,30 @@ def drawn(seed):
         is_burst=dice.random() < 0.2,
         is_supervised=dice.random() < 0.3,
     )
+    # This text leaves the seeds unchanged that `test_simulation.py` names.
+    if (other := random.Random(f"failures 44 {seed}")).random() < 0.5:
+        _add_failures(other, scenario)
+    return scenario
+
+
+def one_broken_group():
+    """One of nine groups in a batch of runs always fails, and `on_error` takes that for an outage."""
+    service = Service("meter/", {"batch": 500, "run": 500, **capped(5)}, on_error="retry forever")
+    return Scenario([service], _groups(service, 9, 10, {0}))
+
+
+def one_moved_message():
+    """One message of a batch fails once, and `on_error` lets the others of its group go first."""
+    service = Service("meter/", {"batch": 16}, on_error="move")
+    jobs = _groups(service, 9, 3, ())
+    jobs[0].errors = 1
+    return Scenario([service], jobs)
+
+
+def one_healthy_group():
+    """Of a hundred groups, all but one always fail."""
+    service = Service("meter/", {"batch": 100, "run": 100, "backoff": 1})
+    return Scenario([service], _groups(service, 100, 1, set(range(100)) - {70}))
 
 
 def late_crash():
@@ -250,6 +315,6 @@ NAMED = {
     for one in (
         late_crash, slow_neighbours, slow_neighbours_far_away, failures_after_a_kill, long_neighbour, polling_neighbour,
         last_chance_behind_a_video, last_chance_that_hangs, busy_far_away, slow_far_away, slow_nearby, slow_replies,
-        slow_with_stalls, quiet_queue,
+        slow_with_stalls, quiet_queue, one_broken_group, one_moved_message, one_healthy_group,
     )
 }  # fmt: skip

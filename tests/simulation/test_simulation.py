@@ -21,11 +21,14 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 SEEDS = sorted({*range(int(os.environ.get("RQFAST_SIMULATIONS", "16"))), 73, 92, 107, 261, 272})
 CURRENT = Path(rqfast.__file__).parents[1]
 
-# The rule that 0.2.0 breaks in each scenario, and for how many messages at least.
+# The rule that 0.2.0 or 0.3.0 breaks in each scenario, and for how many messages at least.
 KNOWN_FAULTS = {
-    "late_crash": ("a_message_causes_few_crashes", 1),
-    "slow_neighbours": ("no_ready_message_waits_next_to_a_free_slot", 300),
-    "failures_after_a_kill": ("a_message_fails_alone_and_with_all_its_attempts", 80),
+    "late_crash": ("c8c9c74", "a_message_causes_few_crashes", 1),
+    "slow_neighbours": ("c8c9c74", "no_ready_message_waits_next_to_a_free_slot", 300),
+    "failures_after_a_kill": ("c8c9c74", "a_message_fails_alone_and_with_all_its_attempts", 80),
+    "one_broken_group": ("aed4fd5", "a_good_message_fails_in_few_rounds", 8),
+    "one_moved_message": ("aed4fd5", "each_group_keeps_its_order", 8),
+    "one_healthy_group": ("aed4fd5", "a_good_message_fails_in_few_rounds", 1),
 }
 
 
@@ -34,7 +37,7 @@ def play(scenario, source=CURRENT):
     return json.loads(subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(source)}))
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [*SEEDS, "one_broken_group", "one_moved_message", "one_healthy_group"])
 def test_no_rule_is_broken(seed):
     result = play(seed)
     assert result["calls"] and not result["broken"], json.dumps(result, indent=2)
@@ -111,5 +114,5 @@ def test_a_seed_repeats_exactly(seed):
 
 @pytest.mark.parametrize("name", KNOWN_FAULTS)
 def test_it_finds_the_faults_of_a_release(name):
-    rule, least = KNOWN_FAULTS[name]
-    assert play(name, source_of("c8c9c74"))["broken"][rule]["count"] >= least
+    commit, rule, least = KNOWN_FAULTS[name]
+    assert play(name, source_of(commit))["broken"][rule]["count"] >= least

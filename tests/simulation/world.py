@@ -13,12 +13,14 @@ from itertools import groupby
 from math import inf
 
 import rqfast
-from rqfast import Ack, Context, Dead, Message, Retry
-from tests.simulation.scenarios import Job
+from rqfast import Ack, Context, Message, Retry
+from tests.simulation.scenarios import ON_ERROR, RETRY_SECONDS, Job
 from tests.support.machine import EPOCH, REQUEST_TIMEOUT, Loop, Machine
 
 VISIBILITY = 30
-RESTART_SECONDS, RETRY_SECONDS, BURST_PAUSE = 1, 3, 40
+RESTART_SECONDS, BURST_PAUSE = 1, 40
+# A broken message works after this many calls, so that a simulation also ends if good messages are stuck.
+MAX_BROKEN_CALLS = 200
 
 TABLES = """
 CREATE TABLE effects(seq INT);
@@ -64,7 +66,7 @@ class Record:
     errors: int = 0
     waits: int = 0
     steps: int = 0
-    claims: int = 0
+    claims: list = field(default_factory=list)
     claimed: float = inf
     ended: float = inf
     reason: str | None = None
@@ -105,7 +107,7 @@ class World:
         self._path, self._options = path, {"clock": time.time, "synchronous": "OFF"}
         self._incidents, self._seen = sorted(scenario.incidents, key=lambda one: one.seen), 0
         self._queue = rqfast.connect(path, **self._options)
-        self._db = sqlite3.connect(path, isolation_level=None)
+        self._db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         self._db.row_factory = sqlite3.Row
         self._db.executescript(TABLES)
 
@@ -124,7 +126,7 @@ class World:
         for seq, at in read("SELECT * FROM ends"):
             self.records[seq].ended = at - EPOCH
         for seq, at in read("SELECT * FROM claims"):
-            self.records[seq].claims += 1
+            self.records[seq].claims.append(at - EPOCH)
             self.records[seq].claimed = at - EPOCH
         for letter in self._queue.dead_letters(limit=10_000):
             self.records[letter.seq].reason = letter.reason
@@ -142,7 +144,7 @@ class World:
         process.worker = rqfast.Worker(self._path, name=process.name, **self._options)
         process.worker.on_startup(lambda _: setattr(process, "began", self.machine.now))
         for service in self.scenario.services:
-            outcome = {"dead": Dead("refused"), "retry": Retry(RETRY_SECONDS)}.get(service.on_error)
+            outcome = ON_ERROR[service.on_error]
             on_error = outcome and (lambda *_, outcome=outcome: outcome)
             declare = process.worker.subscriber(
                 prefix=service.name if len(self.scenario.services) > 1 else None,
@@ -265,8 +267,17 @@ class World:
                 return True
         return False
 
+    def _is_broken(self, call):
+        if not any(record.job.is_broken and len(record.calls) < MAX_BROKEN_CALLS for record in call.attempts):
+            return False
+        good = (one for one in self.records.values() if one.job.service is call.service and one.job.is_good)
+        return any(self._db.execute("SELECT 1 FROM messages WHERE seq=?", [one.seq]).fetchall() for one in good)
+
     def _outcome(self, call):
         call.ended = self.machine.now
+        if self._is_broken(call):
+            call.result = "failed"
+            raise Failure
         for record in call.attempts:
             if record.waits < record.job.waits:
                 record.waits, call.result = record.waits + 1, "waits"
