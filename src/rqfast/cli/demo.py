@@ -77,6 +77,11 @@ def demo(
             "acknowledged": f"{coverage.done:,} messages",
             "redelivered": f"{coverage.taken_over:,} messages, when the leases of the killed worker ended",
         }
+        if stalled := coverage.taken_over - coverage.orphans:
+            rows["redelivered"] = (
+                f"{coverage.taken_over:,} times: {coverage.orphans:,} leases of the killed worker ended, and "
+                f"{stalled:,} of slow workers"
+            )
         print_facts(rows)
         print_text(
             f"Passed in {result.seconds:.1f} s: no message was lost, each group was processed in order, and no two "

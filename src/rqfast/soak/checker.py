@@ -161,7 +161,7 @@ class _Checker:
         acks = [one for one in message.settlements if one.kind == "ack" and one.may_be_applied]
         if message.is_run and not message.leases and message.id not in self._left:
             self._add("lost", f"{message} was never published", message.publishes[0][0])
-        if message.was_enqueued and message.id not in self._left and not acks:
+        if message.was_enqueued and message.id not in self._left and message.final_ack(is_left=False) is None:
             last = message.leases[-1].call if message.leases else None
             self._add("lost", f"{message} was never acknowledged, and is gone", message.publishes[0][0], last)
         seqs = {sent.seq: call for call, sent in message.publishes if sent.result == DONE}

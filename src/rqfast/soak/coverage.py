@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
 
 from .faults import Fault
 from .journal import DONE, IMPORT, LOST, REFUSED, SECOND, UNKNOWN, Call
-from .timelines import LONG_AGO, MessageHistory, ObservedLease, QueueHistory
+from .timelines import LONG_AGO, MessageHistory, ObservedLease, QueueHistory, Settlement
 
 BINS = 300
 MAX_STALL = 120 * SECOND
@@ -37,7 +37,7 @@ class Coverage:
         messages, groups: seen in the queue.
         confirmed: messages with a confirmed publish.
         leases: leases that claims returned.
-        done: messages that were acknowledged.
+        done: messages that were acknowledged, even if the worker did not learn it.
         calls: successful settlements by kind, and "redriven" messages.
         lapses: leases that nobody settled.
         taken_over: lapsed leases whose message was claimed again.
@@ -90,22 +90,28 @@ class Coverage:
 def measure_coverage(history: QueueHistory, killed: Collection[str] = ()) -> Coverage:
     """Measure what a history covers. `killed` has the names of the killed processes."""
     coverage = Coverage()
-    left = {held.id for call in history.calls_of("left", "dead") for held in call.held}
     messages = history.messages.values()
     coverage.messages = sum(message.was_enqueued for message in messages)
     coverage.groups = len({message.group for message in messages if message.was_enqueued})
-    for message in messages:
+    for message, ack in _with_acks(history):
         coverage.confirmed += message.is_confirmed
         coverage.bulk_messages += message.was_enqueued and bool(message.publishes[0][0].producer)
         coverage.compressed += bool(message.leases) and message.publishes[0][1].is_compressed
         coverage.leases += len(message.leases)
-        coverage.done += any(one.kind == "ack" and one.result == DONE for one in message.settlements)
+        coverage.done += ack is not None
         _measure_publishes(message, coverage)
         for lease, following in pairwise([*message.leases, None]):
             if lease is not None:
-                _measure_lease(lease, following, coverage, killed, is_left=message.id in left)
+                _measure_lease(lease, following, coverage, killed, ack)
     _measure_calls(history, coverage)
     return coverage
+
+
+def _with_acks(history: QueueHistory) -> Iterator[tuple[MessageHistory, Settlement | None]]:
+    """Yield each message with the ack that removed it."""
+    left = {held.id for call in history.calls_of("left", "dead") for held in call.held}
+    for message in history.messages.values():
+        yield message, message.final_ack(is_left=message.id in left)
 
 
 def _measure_publishes(message: MessageHistory, coverage: Coverage) -> None:
@@ -131,30 +137,38 @@ def _is_first_of_group(lease: ObservedLease) -> bool:
 
 
 def _measure_lease(
-    lease: ObservedLease, following: ObservedLease | None, coverage: Coverage, killed: Collection[str], *, is_left: bool
+    lease: ObservedLease,
+    following: ObservedLease | None,
+    coverage: Coverage,
+    killed: Collection[str],
+    ack: Settlement | None,
 ) -> None:
     end = lease.latest_end
     if lease.place == 1:
         coverage.runs[lease.call.name] += 1
     coverage.longest_run = max(coverage.longest_run, len(lease.run))
-    if lease.has_lapsed:
+    if not any(one is ack or (one.may_be_applied and one.kind not in ("ack", "extend")) for one in lease.settlements):
         coverage.lapses += 1
         if following is not None:
             coverage.taken_over += 1
             coverage.orphans += lease.call.who in killed
             if _is_first_of_group(lease):
                 coverage.longest_take_over = max(coverage.longest_take_over, (following.since - end) / SECOND)
+    is_acked = False
     for one in lease.settlements:
         if one.is_implied:
             coverage.returned += one.kind == "unclaim" and one.result == DONE
             continue
-        coverage.calls[one.kind] += one.result == DONE
-        coverage.refused += one.result == LOST
-        coverage.late += one.result == DONE and one.call.begun > end
+        is_acked |= one is ack
+        is_done = one is ack or one.result == DONE
+        coverage.calls[one.kind] += is_done
+        # The queue also refuses the repetition of an ack that it has applied.
+        coverage.refused += one.result == LOST and not is_acked
+        coverage.late += is_done and one.call.begun > end
         if one.result == UNKNOWN and one.call.result == UNKNOWN:
             outcomes = coverage.unknown.setdefault(one.kind, UnknownOutcomes())
             if one.kind == "ack":
-                applied = following is None and not is_left
+                applied = one is ack
             elif one.kind == "dead_letter" and following is not None:
                 applied = following.held.attempts == 1
             else:
@@ -259,11 +273,13 @@ def measure_rates(history: QueueHistory) -> Rates:
     width = max(seconds / BINS, 0.25)
     count = int(seconds / width) + 1
     rates = Rates(began, width, [0] * count, [0] * count)
+    for message, ack in _with_acks(history):
+        if message.was_enqueued:
+            rates.published[int(rates.since_begin(message.enqueued_at) / width)] += 1
+        if ack is not None:
+            rates.done[int(rates.since_begin(ack.call.ended or ack.call.begun) / width)] += 1
     for call in calls:
         at = rates.since_begin(call.ended or call.begun)
-        rates.published[int(at / width)] += sum(sent.result == DONE for sent in call.sent)
-        if call.kind == "ack":
-            rates.done[int(at / width)] += sum(settled.result == DONE for settled in call.settled)
         if call.result == UNKNOWN:
             rates.unknown.append(at)
         if any(settled.result == LOST for settled in call.settled):

@@ -55,7 +55,7 @@ class ProgressListener(Protocol):
         """A phase begins. `total` is its size in seconds or messages, if it is known."""
 
     def update(self, completed: float, published: int, done: int) -> None:
-        """Report how much of the phase is completed, and how many messages were published and acknowledged."""
+        """Report the progress of the last phase with a size, and the published and acknowledged messages."""
 
     def killed(self, kill: Kill) -> None:
         """A process was killed."""
@@ -110,10 +110,13 @@ def run(plan: Plan, listener: ProgressListener) -> Result:
             _drop_queue(plan)
     faults = [Fault(round(at * SECOND), CLOCKS_STEPPED, "") for at in load.clock_steps]
     faults += [] if plan.faults is None else read_faults(plan.faults, clock_offset)
+    coverage = measure_coverage(history, {kill.who for kill in load.processes.kills})
+    # Until now, the progress lacked the calls whose result only the history shows.
+    listener.update(coverage.done, coverage.messages, coverage.done)
     return Result(
         plan=plan,
         checked=check(history, timeout=round(plan.timeout * SECOND), has_limit=plan.source is None),
-        coverage=measure_coverage(history, {kill.who for kill in load.processes.kills}),
+        coverage=coverage,
         rates=measure_rates(history),
         stalls=measure_stalls(history, faults),
         kills=load.processes.kills,

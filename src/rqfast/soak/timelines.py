@@ -110,11 +110,6 @@ class ObservedLease:
                 end = NEVER if ended is None else max(end, ended + round(settlement.call.seconds * SECOND))
         return end
 
-    @property
-    def has_lapsed(self) -> bool:
-        """Whether no settlement ended it."""
-        return not any(one.may_be_applied for one in self.settlements if one.kind != "extend")
-
 
 @dataclass(slots=True)
 class MessageHistory:
@@ -171,6 +166,17 @@ class MessageHistory:
     @property
     def settlements(self) -> list[Settlement]:
         return [one for lease in self.leases for one in lease.settlements]
+
+    def final_ack(self, *, is_left: bool) -> Settlement | None:
+        """Return the ack that removed it, if any. `is_left` means that the queue still had it at the end.
+
+        A worker does not always learn that its ack was applied. It may be killed, or the call raises `LeaseLost` for
+        another lease. Such an ack counts if the message is gone, and was not delivered again.
+        """
+        acks = [one for one in self.settlements if one.kind == "ack" and one.result == DONE]
+        if not acks and self.leases and not is_left:
+            acks = [one for one in self.leases[-1].settlements if one.kind == "ack" and one.result == UNKNOWN]
+        return acks[0] if acks else None
 
 
 def _leases_of(claim: Call) -> list[ObservedLease]:

@@ -40,7 +40,9 @@ class SoakProgress:
         self._next_line = 0.0
 
     def begin(self, phase: str, total: float | None = None) -> None:
-        self._bar = self._bars.add_task(phase, total=total, note="")
+        bar = self._bars.add_task(phase, total=total, note="")
+        if total is not None:
+            self._bar = bar
         self._next_line = time.monotonic() + LINE_SECONDS
         if self._bars.disable:
             print_text(phase, self.console)
