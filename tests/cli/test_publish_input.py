@@ -96,10 +96,12 @@ def test_lines_that_were_sent_but_not_confirmed_cannot_change() -> None:
 
 
 @pytest.mark.parametrize("other", [("--queue", "live"), ("--url", "live.db")])
-def test_progress_for_another_queue_causes_a_warning(other):
+def test_progress_for_another_queue_needs_a_decision(other):
     assert resume(rows(1, 2)).ok
-    for _ in range(2):
-        ran = resume(rows(1, 2), *other)
+    ran = resume(rows(1, 2), *other)
+    assert ran.status == 1 and "live" in ran.err and ran.err.endswith("--skip 2\n")
+    for skip in (("--skip", "2"), ()):
+        ran = resume(rows(1, 2), *other, *skip)
         assert ran.status == 0 and f"published to the default queue of {Path('q.db').resolve()}; to publish" in ran.err
     assert resume(rows(1, 2, 3), "--url", "sqlite:///./q.db").ok
     assert orders() == [1, 2, 3]

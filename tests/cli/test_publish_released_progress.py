@@ -95,3 +95,16 @@ def test_the_release_has_continued_a_file_that_this_version_had_used(place):
     leave_behind(place, KILLED.replace('"lines":4,"published":4', '"lines":8,"published":8'), 8, "rows.jsonl")
     [result] = resume(place, rows(9), "rows.jsonl").ok.json
     assert (result["published"], result["duplicates"]) == (1, 0)
+
+
+def test_a_restore_has_lost_all_lines(place):
+    leave_behind(place, FINISHED, 0, "rows.jsonl")
+    assert "as after a restore" in resume(place, rows(5), "rows.jsonl").err
+    assert numbers(place) == [[1, 3, 5], [2, 4]]
+
+
+def test_a_restore_has_lost_some_lines(place):
+    leave_behind(place, FINISHED, 2, "rows.jsonl")
+    ran = resume(place, rows(5), "rows.jsonl")
+    assert ran.status == 1 and "has no position" in ran.err
+    assert numbers(place) == [[1], [2]]

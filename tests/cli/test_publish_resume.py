@@ -120,11 +120,95 @@ def test_an_outdated_copy_of_the_progress_file_publishes_nothing_twice(place):
     assert handle(place) == [1, 2, 3, 4, 5]
 
 
-def test_the_file_counts_when_the_queue_has_forgotten_the_import(place):
-    assert publish(place, lines(1, 2)).ok
+def forget(place):
     assert call("imports", "forget", json.loads(STATE.read_text())["run"], *place.options).ok
-    assert publish(place, lines(1, 2, 3)).ok
-    assert handle(place) == [1, 2, 3]
+
+
+def expire(place):
+    with place.open() as queue:
+        rqfast.Database(queue).execute(f"UPDATE rqfast_{place.name}_imports SET used_at=used_at-31*86400")
+
+
+@pytest.mark.parametrize("lose", [forget, expire])
+def test_without_a_position_it_continues_only_with_skip(place, lose):
+    assert publish(place, lines(1, 2)).ok
+    lose(place)
+    for options in ((), (), ("--skip", "1")):
+        ran = publish(place, lines(1, 2, 3), *options)
+        assert (ran.status, ran.out) == (1, "") and ran.err.endswith("once with --skip 2\n")
+    assert "have changed" in publish(place, lines(1, 9, 3), "--skip", "2").err
+    assert publish(place, lines(1, 2, 3), "--skip", "2").ok and publish(place, lines(1, 2, 3, 4)).ok
+    assert handle(place) == [1, 2, 3, 4]
+
+
+def test_a_killed_run_whose_position_has_expired(place):
+    text = f"{lines(1)}\n?\n{lines(2)}"
+    with unconfirmed():
+        assert publish(place, text, "--reject", "bad").ok
+    expire(place)
+    ran = publish(place, text + lines(3), "--reject", "bad")
+    assert ran.status == 1 and "(1 to 4)" in ran.err
+    assert publish(place, text + lines(3), "--skip", "4").ok and publish(place, text + lines(3, 4)).ok
+    assert handle(place) == [1, 2, 3, 4]
+
+
+def test_a_cut_row_whose_position_has_expired(place):
+    assert publish(place, "g,n\na,1\na,2").status == 0
+    expire(place)
+    assert "--skip 2 (the next row was half written" in publish(place, "g,n\na,1\na,25\n").err
+    assert publish(place, "g,n\na,1\na,25\n", "--skip", "2").ok
+    assert handle(place) == ["1", "2", "25"]
+
+
+def test_a_first_run_that_stored_nothing_has_a_position(place):
+    assert call("publish", "a", lines(0), *place.options).ok
+    with refusing(place):
+        assert publish(place, lines(1, 2)).status == 1
+    assert publish(place, lines(1, 2)).ok
+    assert handle(place) == [0, 1, 2]
+
+
+@on_file
+def test_it_stops_after_a_restore_from_before_the_import(place):
+    assert call("publish", "a", lines(0), *place.options).ok
+    shutil.copy(place.url, "backup")
+    assert publish(place, lines(1)).ok
+    shutil.copy("backup", place.url)
+    ran = publish(place, lines(1, 2))
+    assert ran.status == 1 and "delete state to publish all again" in ran.err
+    STATE.unlink()
+    assert publish(place, lines(1, 2)).ok
+    assert handle(place) == [0, 1, 2]
+
+
+def test_a_recreated_queue_gets_all_lines(place):
+    text = f"{lines(1)}?\n{lines(2)}"
+    assert publish(place, text, "--reject", "bad").ok
+    assert call("queues", "drop", place.name, "--url", place.url, "--yes").ok
+    ran = publish(place, text + lines(3), "--reject", "bad", "--create")
+    assert ran.status == 0 and "counts 3 records, but the queue counts 0" in ran.err
+    assert handle(place) == [1, 2, 3] and len(Path("bad").read_text().splitlines()) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_run_starts_before_the_first_has_written_its_file(place, folder, is_killed):
+    arguments = ("publish", *place.options, *OPTIONS[2:], "--reject", "bad")
+    # This is more than a pipe holds, so writing it ends only after the command has begun to read.
+    start, rest = b'{"g":"a","n":1,"text":"%b"' % (b"x" * 500_000), f"}}\n?\n{lines(2)}".encode()
+    with subprocess.Popen([*COMMAND, *arguments], env=environment(folder), stdin=subprocess.PIPE) as first:
+        first.stdin.write(start)
+        first.stdin.flush()
+        second = call(*arguments, stdin=start + rest)
+        assert second.status == 1 and "another import with state is running" in second.err and not STATE.exists()
+        if is_killed:
+            first.kill()
+        else:
+            first.stdin.write(rest)
+    # Windows can release the lock of a killed process a little later.
+    wait_until("the next run", lambda: call(*arguments, stdin=start + rest).status == 0)
+    assert handle(place) == [1, 2] and len(Path("bad").read_text().splitlines()) == 1
+    assert list(Path().glob("state*")) == [STATE]
 
 
 @pytest.mark.slow

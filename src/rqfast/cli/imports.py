@@ -40,7 +40,10 @@ def forget_import(
     queue: Queue = None,
     json: Json = False,
 ) -> None:
-    """Forget how far an import has come. Its next run publishes all rows again. Its messages stay."""
+    """Forget how far an import has come. Its next run publishes all rows again. Its messages stay.
+
+    To repeat an import of rqfast publish --resume FILE, delete its file instead.
+    """
     with open_queue(url, queue) as transport:
         queue = name_of(transport)
         if not transport.forget_import(name):

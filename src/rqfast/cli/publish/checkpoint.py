@@ -61,7 +61,7 @@ class Checkpoint:
     """How far the input was published.
 
     With `--resume`, the queue says how many records it has. A file names the import, and shows whether the input is
-    still the same. Its own count applies only where the queue has none.
+    still the same. If the queue has no count, the lines may be lost or not, and the user must decide.
 
     Attributes:
         file: The file of `--resume`, or None.
@@ -75,7 +75,8 @@ class Checkpoint:
         target: The queue and the database that got the first lines. "" in the files of older versions.
         is_read_only: The file is never written, as in a dry run.
         position: The count in the queue. None in a dry run, and without `--resume`.
-        skip: The option --skip. With `--resume`, it decides about a row that was cut.
+        skip: The option --skip. With `--resume`, it decides about a row that was cut, or replaces a missing count.
+        may_drop: An option lets records pass without a new message.
         repeated: The number of such a row if it is published again, else 0.
         ids_until: A release up to 0.2.0 has sent the lines up to this one. It kept no count in the queue, but gave
             each line a deduplication id. So those that it has not confirmed need the same ids.
@@ -93,9 +94,11 @@ class Checkpoint:
     is_read_only: bool = field(default=False, init=False)
     position: Position | None = field(default=None, init=False)
     skip: int = field(default=0, init=False)
+    may_drop: bool = field(default=False, init=False)
     repeated: int = field(default=0, init=False)
     ids_until: int = field(default=0, init=False)
     _is_new: bool = field(default=True, init=False)
+    _current_target: str = field(default="", init=False)
     _unit: str = field(default="line", init=False)
     # The hash of the lines that were published, and that of the lines up to `_read_to`.
     _hash: Any = field(default_factory=hashlib.sha256, init=False)
@@ -127,28 +130,25 @@ class Checkpoint:
             saved.ids_until = max(saved.sent, saved.lines) if "sent" in values else sys.maxsize
         return saved
 
-    def check_target(self, target: str) -> None:
-        """Warn if the earlier lines went elsewhere. This is no error, because a queue can move or get a new address."""
+    def set_target(self, target: str) -> None:
+        """Name the queue of this run. It may differ from the earlier one, because a queue can get a new address."""
+        self._current_target = target
         if not self.lines or not self.target:
             self.target = target
-        elif target != self.target:
-            print_error(
-                f"skipping what {self.file} has published to {self.target}; to publish all of it to {target}, use "
-                "another file for --resume"
-            )
 
     def remaining(self, reader: Reader, most: int) -> Iterator[Chunk]:
         """Yield the lines that are not published yet, in chunks of at most `most`.
 
         Raises:
-            ConfigError: The lines of earlier runs have changed. Nothing was yielded.
+            ConfigError: The lines of earlier runs have changed, or may be lost. Nothing was yielded.
         """
         if self.file is None:
             self.lines = self.skip
             yield from reader.chunks(self.lines, most)
             return
-        # Do this first, because the first line of a pipe may arrive during an outage.
-        stored = self.published if self.position is None or self._is_new else self.position.take_over(self._stored)
+        # Do this first, because the first line of a pipe may arrive during an outage. A new import stores its count
+        # of 0 too, so that a kill never leaves sent lines without a count.
+        stored = self.published if self.position is None else self.position.take_over(self._stored)
         chunks = reader.chunks(0, most)
         start = list(islice(chunks, 1))
         self._unit = reader.unit
@@ -165,26 +165,61 @@ class Checkpoint:
             yield from missing
         yield from chunks
 
-    def _stored(self, in_queue: int | None) -> int:
-        """Return the number of stored records, given the count in the queue."""
-        if in_queue is None or self.ids_until:
-            return max(in_queue or 0, self.published)
-        return in_queue
+    def _stored(self, in_queue: int | None) -> int | None:
+        """Return the number of stored records, given the count in the queue. Return None if it is unknown."""
+        assert self.position is not None
+        if in_queue is not None and (not self.ids_until or in_queue >= self.published):
+            return in_queue
+        if not self.sent and not self.lines:
+            return 0
+        last_seq = self.position.last_seq()
+        if not last_seq and not self.skip and self.target == self._current_target:
+            return 0
+        # Releases up to 0.2.0 kept no count. Their files apply, unless the queue has had too few messages.
+        if self.ids_until and last_seq >= (min(self.published, 1) if self.may_drop else self.published):
+            return self.published
+        return None
 
-    def _continue(self, chunks: Iterator[Chunk], stored: int, is_csv: bool, spool: IO[bytes]) -> Iterator[Chunk]:
+    def _continue(self, chunks: Iterator[Chunk], known: int | None, is_csv: bool, spool: IO[bytes]) -> Iterator[Chunk]:
         """Read and compare the lines of earlier runs. Return those that were read, but are not stored."""
         end = max(self.sent, self.lines)
-        earlier = EarlierLines(end, stored, spool)
+        stored, skip = (self.published, self.skip) if known is None else (known, 0)
+        earlier = EarlierLines(end, stored, spool, skip)
         if (end or stored) and not earlier.read(chunks):
             raise self._changed(f"it has fewer than {max(end, stored):,} {self._unit}s")
         is_same = earlier.digest == self.digest if self.digest else earlier.count == self.published
         cut = b"" if is_same else earlier.cut_row(self.digest) if is_csv else None
         if cut is None:
             raise self._changed(f"its first {end:,} {self._unit}s have changed")
-        self._warn(stored)
+        if known is None:
+            self._replace_count(earlier, cut)
+        self._warn(earlier.stored)
         self.sent, self.digest = end, earlier.digest
-        self.lines, self.published, self._hash = earlier.lines, stored, earlier.stored_hash
+        self.lines, self.published, self._hash = earlier.lines, earlier.stored, earlier.stored_hash
         return chain(self._after_cut(earlier, cut) if cut else (), earlier.missing())
+
+    def _replace_count(self, earlier: EarlierLines, cut: bytes) -> None:
+        """Give the queue the count that --skip confirms. One that is left from an earlier run is too small."""
+        assert self.position is not None
+        if earlier.final is not None:
+            confirmed = min(self.lines, earlier.final[0] - 1) if cut else self.lines
+            if self.skip < max(confirmed, 1):
+                raise self._unknown_count(confirmed, cut)
+        self.position.move(earlier.stored)
+
+    def _unknown_count(self, confirmed: int, cut: bytes) -> ConfigError:
+        skip = f"--skip {confirmed}"
+        if self.sent > self.lines:
+            skip = f"--skip with the last {self._unit} that it got ({max(confirmed, 1)} to {self.sent})"
+        elif cut:
+            skip += " (the next row was half written, so delete its cut message)"
+        where = "the queue" if self.target == self._current_target else self._current_target
+        return ConfigError(
+            f"{self.file} has sent {count(max(self.sent, self.lines), self._unit)} to {self.target}, but {where} has "
+            "no position for them. Nothing was published now. If the queue lacks these messages, as after a restore "
+            f"from before the import, delete {self.file} to publish all again. If it only lacks the position, as after "
+            f"30 days without a run or `rqfast imports forget`, run the same command once with {skip}"
+        )
 
     def _after_cut(self, earlier: EarlierLines, cut: bytes) -> list[Chunk]:
         """Do what --skip says about the last row, which has grown. Return it if the queue has passed it."""
@@ -203,7 +238,12 @@ class Checkpoint:
         return [(self.sent, [earlier.final])]
 
     def _warn(self, stored: int) -> None:
-        if self.lines and not self.digest:
+        if stored and self._current_target not in ("", self.target):
+            print_error(
+                f"skipping what {self.file} has published to {self.target}; to publish all of it to "
+                f"{self._current_target}, use another file for --resume"
+            )
+        if stored and self.lines and not self.digest:
             print_error(
                 f"{self.file} is from an older version, so only the first line and the number of lines could be "
                 f"compared; continuing after line {self.lines:,}"

@@ -21,6 +21,7 @@ from ..common.exit_codes import CommandError, InvalidUsage
 from ..common.options import Create, Json, Queue, Url, duration_option
 from .checking import check_records, print_checked
 from .checkpoint import Checkpoint
+from .lock import only_run
 from .position import Position
 from .reading.messages import MessageFormat, describe_json_error
 from .reading.reader import Format, Reader
@@ -123,8 +124,8 @@ def publish(
     group. It orders the groups that wait for a limit, and workers can claim only groups of a minimum priority.
 
     If the command is interrupted, it prints how to continue. With --resume FILE, run the same command again, even
-    after a crash. No line is published twice if you continue within 30 days. The input may grow in the meantime. It is
-    refused if lines that were published have changed. While the command reads a pipe, it waits through an outage of
+    after a crash. Each line is stored once, or the command stops and says why. The input may grow in the meantime. It
+    is refused if lines that were published have changed. While the command reads a pipe, it waits through an outage of
     the database.
     """
     options: dict[str, Any] = {
@@ -160,11 +161,12 @@ def publish(
         raise InvalidUsage(f"--quoting and --no-quoting are for CSV; omit them with --format {file_format}")
     defaults = {name: value for name, value in options.items() if value != Message.__dataclass_fields__[name].default}
     with (
+        nullcontext() if resume is None or dry_run else only_run(resume),
         Source(None if str(file) == STDIN else file, encoding) as source,
         nullcontext() if reject is None else Rejects(reject, (file, resume, Path(url or ""))) as rejects,
     ):
         checkpoint = Checkpoint.load(resume, source.name)
-        if resume is not None and skip > checkpoint.sent:
+        if resume is not None and skip > max(checkpoint.sent, checkpoint.lines):
             raise InvalidUsage("--resume already knows which lines to skip; omit --skip")
         checkpoint.skip, checkpoint.is_read_only = skip, dry_run
         above = skip if resume is None else 0
@@ -175,7 +177,8 @@ def publish(
             if dry_run:
                 print_checked(json, check_records(transport, reader, message_format, checkpoint, rejects), rejects)
             else:
-                checkpoint.check_target(describe_target(url, transport))
+                checkpoint.set_target(describe_target(url, transport))
+                checkpoint.may_drop = any(one is not None for one in (reject, dedup_field, if_waiting))
                 checkpoint.position = None if resume is None else Position(transport, checkpoint.run)
                 RecordPublisher(transport, reader, message_format, checkpoint, max_rate, rejects).run(json)
 

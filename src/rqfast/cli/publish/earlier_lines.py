@@ -23,15 +23,17 @@ class EarlierLines:
 
     Args:
         spool: Keeps the chunks that the queue lacks. After a restore, they may not fit into memory.
+        skip: The records up to this line also count as stored.
 
     Attributes:
+        stored: The number of stored records, with those of `skip`.
         lines, stored_hash: The number of lines that need no message any more, and the hash of their records.
         count: The number of records up to `end`.
         final, hash_before: The last of these, and the hash of the others.
     """
 
-    def __init__(self, end: int, stored: int, spool: IO[bytes]) -> None:
-        self._end, self._stored, self._spool = end, stored, spool
+    def __init__(self, end: int, stored: int, spool: IO[bytes], skip: int) -> None:
+        self._end, self.stored, self._spool, self._skip = end, stored, spool, skip
         self._spooled = 0
         self.lines = self.count = 0
         self.final: Record | None = None
@@ -39,12 +41,15 @@ class EarlierLines:
 
     def read(self, chunks: Iterator[Chunk]) -> bool:
         """Take the chunks with these lines. Return False if the input ends before."""
-        left = self._stored
+        left = self.stored
         for last, records in chunks:
             if sent := [record for record in records if record[0] <= self._end]:
                 self.hash_before.update(joined([self.final, *sent[:-1]] if self.final else sent[:-1]))
                 self.final = sent[-1]
                 self.count += len(sent)
+            skipped = sum(record[0] <= self._skip for record in records[left:])
+            self.stored += skipped
+            left += skipped
             done, rest = records[:left], records[left:]
             self.stored_hash.update(joined(done))
             left -= len(done)

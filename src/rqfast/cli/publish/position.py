@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ..._core import Bookmark
+from ...backends.base import Query
 from ...dispatch.producers.publish_many import another_import
 from ...errors import StatementError
 from ...transport.sync import Transport
@@ -25,15 +26,19 @@ class Position:
     def __init__(self, transport: Transport[Any], name: str) -> None:
         self._transport = transport
         self._read = transport._operations.read_bookmark(name)
-        # A new import has nothing to read.
         self.bookmark: Bookmark = transport._operations.bookmark(name)
 
-    def take_over(self, choose: Callable[[int | None], int]) -> int:
-        """Continue an import at the position that `choose` returns. It gets the stored position, or None."""
+    def last_seq(self) -> int:
+        """Return the id of the newest message that the queue has ever had, or 0."""
+        statement = [self._transport._operations.queue.statements.operate["import_last_seq"]]
+        return self._transport._read(Query(["import_last_seq"], [statement], lambda rows: int(rows[0][0][0])))
+
+    def take_over(self, choose: Callable[[int | None], int | None]) -> int | None:
+        """Continue an import at the position that `choose` returns, if any. It gets the stored position, or None."""
         for _ in range(MAX_TRIES):
             self.bookmark = self._transport._read(self._read)
             position = choose(self.bookmark.skipped if self.bookmark.exists else None)
-            if self._try_move(position):
+            if position is None or self._try_move(position):
                 return position
         raise another_import(self.bookmark.name)
 

@@ -14,6 +14,10 @@ stored, digest
 -- parameters: now, names
 SELECT stored,digest FROM {imports} WHERE name=:names->>{import.name} AND used_at>{look_at}-{IMPORT_SECONDS}
 
+-- name: import_last_seq
+-- The queue has never had more messages than this. It can prove that an import without a position is lost.
+SELECT {last_seq}
+
 -- name: import_step
 -- short: step=j
 -- Move the position, in the transaction of the messages. If another import has moved it, NOT NULL fails.
