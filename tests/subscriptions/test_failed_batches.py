@@ -167,7 +167,7 @@ def test_a_healthy_group_among_failing_ones_is_served(depth, outcome, healthy):
         assert target.stored == [healthy]
 
 
-@pytest.mark.parametrize(("depth", "groups"), [(None, 100), (100, 100), (100, 1), (100, 4)])
+@pytest.mark.parametrize(("depth", "groups"), [(None, 100), (100, 100), (100, 1), (100, 4), (100, 25)])
 @each_outcome
 def test_no_outcome_of_on_error_makes_many_calls_in_an_outage(depth, groups, outcome):
     target = Target(is_down=True)
@@ -176,8 +176,7 @@ def test_no_outcome_of_on_error_makes_many_calls_in_an_outage(depth, groups, out
         assert len(target.take_sizes()) <= MAX_CALLS
         for _ in range(3):
             test.advance(61)
-            # The size of a claim of runs adapts, so a batch can come in two claims.
-            assert 0 < len(target.take_sizes()) <= MAX_CALLS * (2 if depth and groups > 1 else 1)
+            assert 0 < len(target.take_sizes()) <= MAX_CALLS
         target.is_down = False
         test.advance(61)
         assert test.counts.handled == 100 and len(target.calls) <= 4

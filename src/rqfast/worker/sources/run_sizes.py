@@ -28,7 +28,7 @@ class RunSizes:
     def __init__(self, run: int, batch: int | None) -> None:
         self._batch = batch
         self._depth = min(run, batch or run)
-        self._groups = batch or 1
+        self._groups = self._earlier_groups = batch or 1
         self._flat_batches = 0
         self._mean_bytes = 1.0
 
@@ -46,6 +46,10 @@ class RunSizes:
         limit = min(limit, int(2 * AHEAD_BYTES / self._mean_bytes))
         return RunClaim(max(limit, runs), runs, self._depth)
 
+    def on_retry(self) -> None:
+        """Undo the last step to fewer groups. Otherwise a failed batch would come again as two."""
+        self._groups = max(self._groups, self._earlier_groups)
+
     def learn(self, claim: Claim, leases: list[Lease[Any]]) -> None:
         """Learn from the result of a claim."""
         if not leases:
@@ -61,4 +65,5 @@ class RunSizes:
             # Each run has used up its share, so its group may have more.
             self._flat_batches += share == 1
             if share > 1 or self._flat_batches % TRY_EVERY == 0:
+                self._earlier_groups = self._groups
                 self._groups = max(groups * self._batch // claim.limit // 2, math.ceil(self._batch / self._depth))

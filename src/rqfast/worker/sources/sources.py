@@ -307,6 +307,8 @@ class QueueSource(MessageSource):
         return self._api.ack_together(messages, publish, with_statements)
 
     def nack(self, message: Lease[Any], delay: float, error: str | None, count: bool) -> Future[Any]:
+        if delay and self._runs is not None:
+            self._runs.on_retry()
         return self._api.nack(message, delay, error, count)
 
     def defer(self, message: Lease[Any], delay: float, count: bool) -> Future[Any]:
