@@ -124,9 +124,18 @@ def forget(place):
     assert call("imports", "forget", json.loads(STATE.read_text())["run"], *place.options).ok
 
 
-def expire(place):
+def expire(place, days=401):
     with place.open() as queue:
-        rqfast.Database(queue).execute(f"UPDATE rqfast_{place.name}_imports SET used_at=used_at-31*86400")
+        rqfast.Database(queue).execute(f"UPDATE rqfast_{place.name}_imports SET used_at=used_at-{days}*86400")
+
+
+def test_a_yearly_job_continues(place):
+    assert publish(place, lines(1, 2)).ok
+    expire(place, 366)
+    with place.open() as queue:
+        queue.publish_many([("a", {"n": 3})], resume="deletes old positions")
+    assert publish(place, lines(1, 2, 4)).ok
+    assert handle(place) == [1, 2, 3, 4]
 
 
 @pytest.mark.parametrize("lose", [forget, expire])

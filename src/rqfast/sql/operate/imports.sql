@@ -5,6 +5,11 @@
 -- A name is kept for 30 days after its last use.
 2592000
 
+-- fragment: import_kept
+-- The same, but 400 days for the names that rqfast publish --resume makes up. The command stops without its position,
+-- and a monthly or yearly job must not.
+iif(length(name)=16 AND name NOT GLOB '*[^0-9a-f]*',34560000,{IMPORT_SECONDS})
+
 -- row: import
 name,
 earlier_digest,  -- '' if no row is stored yet
@@ -12,7 +17,7 @@ stored, digest
 
 -- name: import_read
 -- parameters: now, names
-SELECT stored,digest FROM {imports} WHERE name=:names->>{import.name} AND used_at>{look_at}-{IMPORT_SECONDS}
+SELECT stored,digest FROM {imports} WHERE name=:names->>{import.name} AND used_at>{look_at}-{import_kept}
 
 -- name: import_last_seq
 -- The queue has never had more messages than this. It can prove that an import without a position is lost.
@@ -25,14 +30,14 @@ INSERT OR REPLACE INTO {imports}(name,stored,digest,used_at)
 SELECT
     step->>{import.name},
     CASE WHEN (step->>{import.earlier_digest})=ifnull(
-        (SELECT i.digest FROM {imports} i WHERE i.name=step->>{import.name} AND i.used_at>{t}-{IMPORT_SECONDS}),''
+        (SELECT i.digest FROM {imports} i WHERE i.name=step->>{import.name} AND i.used_at>{t}-{import_kept}),''
     ) THEN step->>{import.stored} END,
     step->>{import.digest},
     {t}
 FROM (SELECT ? AS step)
 
 -- fragment: old_imports
-FROM {imports} p INDEXED BY {i_used} WHERE p.used_at<={x}-{IMPORT_SECONDS}
+FROM {imports} p INDEXED BY {i_used} WHERE p.used_at<={x}-{IMPORT_SECONDS} AND p.used_at<={x}-{import_kept}
 
 -- fragment: delete_imports
 DELETE FROM {imports} WHERE name IN (SELECT p.name {old_imports({x})} ORDER BY p.used_at,p.name LIMIT 100)
@@ -43,7 +48,7 @@ DELETE FROM {imports} WHERE name IN (SELECT p.name {old_imports({x})} ORDER BY p
 
 -- name: imports_list
 -- parameters: now
-SELECT name,stored,used_at FROM {imports} WHERE used_at>{look_at}-{IMPORT_SECONDS} ORDER BY name
+SELECT name,stored,used_at FROM {imports} WHERE used_at>{look_at}-{import_kept} ORDER BY name
 
 -- operation: forget_import
 import_count, import_forget
@@ -51,7 +56,7 @@ import_count, import_forget
 -- name: import_count
 -- parameters: lane, names
 UPDATE {lane}
-SET done=(SELECT count(*) FROM {imports} WHERE name=:names->>{import.name} AND used_at>{t}-{IMPORT_SECONDS})
+SET done=(SELECT count(*) FROM {imports} WHERE name=:names->>{import.name} AND used_at>{t}-{import_kept})
 WHERE lane=:lane
 
 -- name: import_forget
