@@ -58,7 +58,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Queue {{ $labels.queue }} has had paused groups for 6 hours"
-          description: "Their messages wait until you resume them."
+          description: "Their messages wait until you resume them, their subscription or the queue."
 
       # The last condition keeps this quiet while all messages of the queue are delayed.
       - alert: RqfastSubscriptionHasNoWorker

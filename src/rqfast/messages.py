@@ -68,7 +68,7 @@ class Stats:
         running: messages that a worker handles now. Of a `claim_run`, only one counts.
         retrying: messages that are retried later. Each blocks its group.
         delayed: messages that are not yet due, and the first message of each group that waits for a limit.
-        paused: number of paused groups. If the queue is paused, all of them.
+        paused: number of paused groups, with those that only paused subscriptions serve. If the queue is paused, all.
         dead: number of dead letters.
         groups: number of groups that have messages or are paused.
         oldest_ready_age: how long the oldest ready message has been due, in seconds. None if none is ready.

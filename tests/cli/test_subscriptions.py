@@ -148,3 +148,23 @@ def test_mistakes_are_named(place, queue, run):
     assert call("pause", "g", "--subscription", "billing", *place.options).status == 2
     assert "subscription must have 1 to" in call("pause", "--subscription", "", *place.options).err
     assert listed(run, "paused") == {"billing": (False,)} and not queue.stats().queue_paused
+
+
+def test_the_groups_of_a_paused_subscription_are_paused(place, queue, run):
+    report(place.url, queue, BILLING | {"audit": {"group": "billing/2"}})
+    queue.publish_many([("billing/1", 1), ("billing/2", 1)])
+    assert "ready for subscription 'audit', which has no live worker" in run("pause", "--subscription", "billing").out
+    assert "1 group, 1 subscription" in run("stats").out
+    assert [one["group_id"] for one in run("groups", "--state", "paused", "--json").json] == ["billing/1"]
+    assert "itself was not paused" in run("resume", "billing/1").out
+    run("resume", "--subscription", "billing")
+
+
+def test_a_pause_outlasts_a_worker_that_leaves_no_report(place, queue, run):
+    at, about = time.time(), json.dumps({"serves": ["billing (groups 'billing/'..)"]})
+    rqfast.Database(queue).execute(f"INSERT INTO rqfast_{place.name}_workers VALUES('old',?,?,?)", at, at, about)
+    queue.publish("billing/1", 1)
+    run("pause", "--subscription", "billing")
+    rqfast.Database(queue).execute(f"DELETE FROM rqfast_{place.name}_workers")
+    assert (queue.stats().ready, queue.stats().paused) == (0, 1)
+    run("resume", "--subscription", "billing")

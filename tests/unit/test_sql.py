@@ -26,7 +26,7 @@ LOOKS = ("look", "look_high", "look_list", "look_prefix", "look_indexed", "look_
 LONG_READS = (
     *LOOKS, "stats_ready", "stats_waiting", "find", "find_seq", "groups_oldest", "groups_depth", "groups_attempts",
     "groups_name", "groups_blocked", "groups_unserved_in", "groups_held_up", "groups_left_list", "groups_left_prefix",
-    "stats_parts_high",
+    "stats_parts_high", "stats_ready_in_pause", "stats_waiting_in_pause", "stats_paused",
 )  # fmt: skip
 # Statements with RETURNING that only SQLite gets.
 FILE_ONLY = ("single_ack",)

@@ -16,7 +16,7 @@ def stats(url: Url = None, queue: Queue = None, json: Json = False) -> None:
 
     The lines from ready to waiting add up to the number of messages. "ready" counts only messages that can be claimed
     now, so at most one per group. "waiting" counts messages behind another message of their group, and those in paused
-    groups.
+    groups. A group also counts as paused if only paused subscriptions serve it.
     """
     found, pauses = read_stats(url, queue, with_pauses=not json)
     if json:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+PAUSES = "rqfast_paused"
 PAUSES_TABLE = "CREATE TABLE IF NOT EXISTS rqfast_paused(subscription TEXT PRIMARY KEY) WITHOUT ROWID"
 PAUSES_TABLE_EXISTS = "SELECT count(*) FROM sqlite_master WHERE type='table' AND name='rqfast_paused'"
 PAUSED = "SELECT subscription FROM rqfast_paused"

@@ -27,6 +27,7 @@ class Statements:
         file_compat: the same for a SQLite file.
         drop_compat: drops these triggers, for `rqfast schema finish`.
         opening: opens a transport, from the schema's version to the clock.
+        has_pauses_table: no SQL, but whether a read has found `rqfast_paused`, so that statements may name it.
     """
 
     def __init__(self, queue: str | None) -> None:
@@ -41,6 +42,7 @@ class Statements:
         self.operate: dict[str, str] = render("operate/")
         self.operations: dict[str, tuple[str, ...]] = FILES.operations
         self.opening: dict[str, str] = render("opening.sql")
+        self.has_pauses_table: bool = False
         self.compat: dict[str, str] = {}
         self.drop_compat: dict[str, str] = {}
         self.file_compat: dict[str, str] = {}

@@ -13,6 +13,7 @@ import orjson
 from .. import old_forms, validation
 from .._core import FIELDS, AdminOperation, Publish, check_id, load_json, unpack_event, worker_of_token
 from ..backends.base import Query, QueueInfo, Rows
+from ..dispatch.claims.jobs import Job
 from ..errors import InvalidMessage, ZstdMissing
 from ..group_filter import name_range, prefix_upper_bound
 from ..messages import (
@@ -28,6 +29,7 @@ from ..messages import (
     WorkerInfo,
 )
 from ..schedules import Rule, run_now
+from .paused_groups import PausedGroups, PauseReader
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -69,6 +71,7 @@ class AdminFactory:
         self._time_of_day = queue.clock.time_of_day
         self._statements = queue.statements
         self._decode = decode
+        self.pauses: PauseReader = PauseReader(queue)
 
     # -- writes -------------------------------------------------------------------------------------------
 
@@ -163,12 +166,16 @@ class AdminFactory:
         statements = [[texts[read[0]], *read[1:]] for read in reads]
         return Query([read[0] for read in reads], statements, answer, may_be_slow=may_be_slow)
 
-    def stats(self) -> Query[Stats]:
-        now = self._now()
-        names = ("stats_ready", "stats_held", "stats_queue", "stats_followers")
-        return self._query(_stats, *([name, now] for name in names))
+    def _tally(self, name: str, now: float, paused: PausedGroups) -> list[Any]:
+        """Return a read that counts groups. It has a second form for paused subscriptions."""
+        return [name, now] if paused.encoded is None else [f"{name}_in_pause", now, paused.encoded]
 
-    def groups(self, state: Any, order: Any, limit: Any, after: Any, prefix: Any) -> Query[list[GroupInfo]]:
+    def stats(self) -> Job[Stats]:
+        now = self._now()
+        others = [[name, now] for name in ("stats_held", "stats_queue", "stats_followers")]
+        return self.pauses.read(lambda paused: self._query(_stats, self._tally("stats_ready", now, paused), *others))
+
+    def groups(self, state: Any, order: Any, limit: Any, after: Any, prefix: Any) -> Job[list[GroupInfo]]:
         old_words = old_forms.ENABLED or str(state) in old_forms.STATES.values()
         state = old_forms.current_state(state)
         if state is not None:
@@ -193,7 +200,7 @@ class AdminFactory:
                 )
             return [_group(row, old_words) for row in rows[0]]
 
-        return self._query(answer, page, *check)
+        return self.pauses.read(lambda paused: self._query(answer, [*page, paused.encoded], *check))
 
     def queues(self) -> Query[list[str]]:
         text = self._statements.opening["registry_read"]
@@ -291,7 +298,7 @@ class AdminFactory:
 
         return self._query(answer, ["workers", now], ["stats_tokens", now], ["stats_followers", now])
 
-    def limits(self) -> Query[list[Limit]]:
+    def limits(self) -> Job[list[Limit]]:
         """All limits."""
 
         def answer(rows: list[Rows]) -> list[Limit]:
@@ -302,7 +309,9 @@ class AdminFactory:
             ]
 
         now = self._now()
-        return self._query(answer, ["limits", now], ["stats_waiting", now])
+        return self.pauses.read(
+            lambda paused: self._query(answer, ["limits", now], self._tally("stats_waiting", now, paused))
+        )
 
     def dead_letters(
         self, group_id: Any, limit: Any, after: Any, prefix: Any = None, newest_first: Any = False, before: Any = None
@@ -390,7 +399,7 @@ def _as_json_list(name: str | None) -> str | None:
 
 
 def _stats(rows: list[Rows]) -> Stats:
-    messages, delayed, groups, limited, ready, due = rows[0][0]
+    messages, delayed, groups, limited, ready, due, *all_paused = rows[0][0]
     running, since, retrying, in_work, sleeping = rows[1][0]
     now, queue_paused, keep, dead, workers, paused = rows[2][0]
     return Stats(
@@ -399,7 +408,7 @@ def _stats(rows: list[Rows]) -> Stats:
         running=running,
         retrying=retrying,
         delayed=delayed + limited,
-        paused=groups if queue_paused else paused,
+        paused=groups if queue_paused else all_paused[0] if all_paused else paused,
         dead=dead,
         groups=groups,
         oldest_ready_age=_age(now, due),

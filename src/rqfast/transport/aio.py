@@ -18,6 +18,7 @@ from .._core import EXTEND, Claim, Lease, Settlement, Stream, Transaction
 from ..backends.base import Backend, Query
 from ..call_future import CallFuture, NotedFuture, TaskFuture, marked_as_coroutine_functions, wait_until_done
 from ..dispatch.async_dispatcher import Dispatcher
+from ..dispatch.claims.jobs import Job, run_job_async
 from ..dispatch.producers.outgoing import with_notes
 from ..dispatch.producers.publish_many import RowFeed, publish_rows_async, start_rows
 from ..dispatch.producers.publish_soon_async import TaskOutgoing
@@ -106,7 +107,9 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         AsyncTransport.__init__(transport, options, backend)
         return transport
 
-    def _read(self, query: Query[R]) -> CallFuture[R]:
+    def _read(self, query: Query[R] | Job[R]) -> CallFuture[R]:
+        if not isinstance(query, Query):
+            return self._dispatcher.run(run_job_async, query, self._dispatcher.query)
         return self._dispatcher.run(self._dispatcher.query, query)
 
     # -- publishing ---------------------------------------------------------------------------------------
@@ -514,7 +517,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         self, key: str | None = None, limit: int = 100, *, seq: int | None = None
     ) -> CallFuture[list[FoundMessage[T]]]:
         """See `Transport.find`."""
-        return self._read(self._admin.find(key, seq, limit))
+        return self._read(self._admin.pauses.mark(self._admin.find(key, seq, limit)))
 
     def delete(self, seq: int) -> CallFuture[bool]:
         """See `Transport.delete`."""

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from ..group_filter import name_range, prefix_upper_bound
+from .paused_groups import name_ranges
 from .subscriptions import KnownSubscription, Selection, read_subscriptions
 from .sync import Transport
 
@@ -71,9 +71,7 @@ def _parts(selections: Sequence[Selection]) -> Iterator[_Part]:
     for _, selected, least in selections:
         if selected is None:
             return
-        prefix = selected.prefix or ""
-        named = [name_range(name) for name in selected.groups or ()]
-        for first, end in named or [(prefix, prefix_upper_bound(prefix))]:
+        for first, end in name_ranges(selected):
             edges += (first, least, 1), (end, least, -1)
     open_ranges = Counter[int]()
     for (first, least, change), (end, _, _) in pairwise(sorted(edges)):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, NamedTuple
@@ -15,12 +15,12 @@ from ..error_kinds import Summary, kind_of
 from ..group_filter import name_range, prefix_upper_bound
 from ..messages import DeadLetter, FoundMessage, GroupInfo
 from .admin import NEWEST, group_bounds, json_list
+from .paused_groups import PRIORITIES, PausedGroups
 from .sync import Transport
 
 # How many summaries are read at a time, or how many groups are counted.
 PAGE = 2000
 MAX_EXAMPLES = 5
-PRIORITIES = range(5)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +48,13 @@ class OperatorApi:
     def _rows(self, *read: Any) -> Rows:
         return self._transport._read(self._admin._query(lambda rows: rows[0], list(read)))
 
+    def _rows_in_pause(self, read: Callable[[PausedGroups], list[Any]]) -> Rows:
+        """Return the rows of a read that takes the paused groups as its last parameter."""
+        admin = self._admin
+        return self._transport._read(
+            admin.pauses.read(lambda paused: admin._query(lambda rows: rows[0], [*read(paused), paused.encoded]))
+        )
+
     def group(self, name: str) -> GroupInfo | None:
         """Return the group with this name, if it has messages or is paused."""
         found = self._transport.groups(prefix=name, order="name", limit=1)
@@ -63,16 +70,15 @@ class OperatorApi:
 
     def count_messages(self, groups: Sequence[str], up_to: int) -> int:
         """Count the messages of some groups up to an id."""
-        pages = (json_list(groups[start : start + PAGE]) for start in range(0, len(groups), PAGE))
-        return sum(self._rows("stats_up_to", page, up_to)[0][0] for page in pages)
+        return sum(self._rows("stats_up_to", page, up_to)[0][0] for page in _pages(groups))
 
     def can_remove_limit(self, prefix: str) -> bool:
         """Return whether there is a limit with this prefix, or an interrupted removal of one."""
         return bool(self._rows("limit_there", json_list([prefix and check_id(prefix, "prefix")]))[0][0])
 
     def count_paused(self) -> int:
-        """Count the messages that wait because their group is paused."""
-        return int(self._rows("stats_paused", self._admin._now())[0][0])
+        """Count the messages that wait because their group or its subscription is paused."""
+        return int(self._rows_in_pause(lambda _: ["stats_paused", self._admin._now()])[0][0])
 
     def history(
         self, group: str | None, prefix: str | None, since: datetime | None, until: datetime | None, limit: int
@@ -111,8 +117,8 @@ class OperatorApi:
         return Settings(*map(bool, self._rows("queue_settings")[0]))
 
     def paused_among(self, groups: Sequence[str]) -> set[str]:
-        """Return those of these groups that stay paused when the queue is resumed."""
-        return {name for (name,) in self._rows("paused_among", json_list(groups))}
+        """Return those of these groups that are paused themselves, and not by the queue or a subscription."""
+        return {name for page in _pages(groups) for (name,) in self._rows("paused_among", page)}
 
     def held_up(self, also: Sequence[str], limit: int) -> list[str]:
         """Return the largest of the groups that are paused, fail, sleep or are in `also`."""
@@ -132,9 +138,17 @@ class OperatorApi:
                 prefixes.add((prefix or "", prefix_upper_bound(prefix or ""), least))
             else:
                 return Unserved()
-        ranges = _gaps(prefixes) if among is None else map(name_range, among)
-        rows = self._rows("groups_unserved_in", now, json_list(names), json_list(prefixes), limit, json_list(ranges))
+
+        def read(paused: PausedGroups) -> list[Any]:
+            ranges = _gaps([*prefixes, *paused.ranges()]) if among is None else map(name_range, among)
+            return ["groups_unserved_in", now, json_list(names), json_list(prefixes), limit, json_list(ranges)]
+
+        rows = self._rows_in_pause(read)
         return Unserved(rows[0][1], [row[0] for row in rows]) if rows else Unserved()
+
+
+def _pages(groups: Sequence[str]) -> Iterator[str]:
+    return (json_list(groups[start : start + PAGE]) for start in range(0, len(groups), PAGE))
 
 
 def _gaps(prefixes: Iterable[tuple[str, str, int]]) -> Iterator[tuple[str, str]]:

@@ -8,16 +8,18 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import product
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import orjson
 
 from .._core import Transaction, check_id
-from ..backends.base import Query, Rows
+from ..backends.base import Rows
 from ..group_filter import GroupFilter
 from ..messages import GroupInfo
-from ..sql.paused_subscriptions import PAUSED, PAUSES_TABLE_EXISTS, change_pause
-from .sync import Transport
+from ..sql.paused_subscriptions import change_pause
+
+if TYPE_CHECKING:
+    from .sync import Transport
 
 _LITERAL = r"""(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")"""
 # An item of `WorkerInfo.serves`. Workers of all releases report the name of a subscription only there.
@@ -75,6 +77,7 @@ class _Report(NamedTuple):
     workers: int
     started_at: float
     seen_at: float
+    is_recent: bool
 
 
 def read_subscriptions(transport: Transport[Any], *, all_pauses: bool = False) -> list[KnownSubscription]:
@@ -83,18 +86,42 @@ def read_subscriptions(transport: Transport[Any], *, all_pauses: bool = False) -
     A paused name that no worker of this queue has reported may belong to another queue. If the database has others,
     it is only listed with `all_pauses`.
     """
-    admin, paused = transport._admin, paused_names(transport)
+    rows, paused = _read_reports(transport)
+    known = known_subscriptions(rows, paused)
+    unknown = paused - {one.name for one in known}
+    if unknown and (all_pauses or len(transport.queues()) == 1):
+        known += [KnownSubscription(name, [], 0, True) for name in unknown]
+    return sorted(known, key=lambda one: one.name)
+
+
+def _read_reports(transport: Transport[Any]) -> tuple[Rows, set[str]]:
+    """Return the reports of the queue, and the names of all paused subscriptions of the database."""
+    admin = transport._admin
+    return transport._read(admin.pauses.with_names(admin._query(lambda rows: rows[0], ["stats_reports", admin._now()])))
+
+
+def known_subscriptions(rows: Rows, paused: set[str]) -> list[KnownSubscription]:
+    """Return the subscriptions in the rows of `stats_reports` that are paused or were seen within a week.
+
+    One that shares groups with a paused one stays too, unless it ended before that one. Otherwise these groups would
+    turn paused after a week, and no autoscaler would start its workers again.
+    """
     reports = defaultdict[str, list[_Report]](list)
-    rows: Rows = transport._read(admin._query(lambda rows: rows[0], ["stats_reports", admin._now()]))
     for serves, filters, *facts in rows:
         for name, selection in _parse(serves, filters):
             reports[name].append(_Report(selection, *facts))
-    names = set(reports)
-    if paused - names and (all_pauses or len(transport.queues()) == 1):
-        names |= paused
+    last = {name: max(found, key=lambda one: one.seen_at) for name, found in reports.items()}
+    known = [
+        KnownSubscription(name, _current(found), sum(one.workers for one in found), name in paused)
+        for name, found in reports.items()
+    ]
+    pauses = [(one, last[one.name].seen_at - TOGETHER) for one in known if one.paused]
     return [
-        KnownSubscription(name, _current(reports[name]), sum(one.workers for one in reports[name]), name in paused)
-        for name in sorted(names)
+        one
+        for one in known
+        if one.paused
+        or last[one.name].is_recent
+        or any(last[one.name].seen_at > since and one.overlaps(other) for other, since in pauses)
     ]
 
 
@@ -115,7 +142,7 @@ def _parse(serves: str | None, filters: str | None) -> Iterator[tuple[str, Selec
 def _current(reports: Sequence[_Report]) -> list[Selection]:
     """Return what the live workers serve. Without any, return what the last workers served."""
     current = [one for one in reports if one.workers]
-    if reports and not current:
+    if not current:
         last = max(reports, key=lambda one: (one.seen_at, one.started_at))
         since = max(last.started_at, last.seen_at - TOGETHER)
         current = [one for one in reports if one is last or one.seen_at > since]
@@ -129,17 +156,14 @@ def paused_for(subscriptions: Iterable[KnownSubscription], group: GroupInfo) -> 
 
 def paused_names(transport: Transport[Any]) -> set[str]:
     """Return the names of all paused subscriptions of the database."""
-
-    def read(statement: str) -> Rows:
-        return transport._read(Query(["paused_subscriptions"], [[statement]], lambda rows: rows[0]))
-
-    return {str(name) for (name,) in read(PAUSED)} if read(PAUSES_TABLE_EXISTS)[0][0] else set()
+    return _read_reports(transport)[1]
 
 
 def set_paused(transport: Transport[Any], name: str, is_paused: bool) -> bool:
     """Pause or resume a subscription in all queues of the database. Return whether that is a change."""
     was_paused = check_id(name, "subscription") in paused_names(transport)
-    _, statements, _ = transport._operations.additions((), change_pause(name, is_paused))
+    keep = [[transport._admin._statements.operate["reports_keep_old"]]] if is_paused else []
+    _, statements, _ = transport._operations.additions((), change_pause(name, is_paused) + keep)
     transaction = Transaction([], [], statements)
     transport._run(transaction, transaction)
     return was_paused != is_paused

@@ -18,6 +18,7 @@ from .._core import Claim, Lease, Operation, ResultSlot, Settlement, Transaction
 from ..backends.base import Query
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
+from ..dispatch.claims.jobs import Job, run_job
 from ..dispatch.producers.outgoing import with_notes
 from ..dispatch.producers.publish_many import RowFeed, publish_rows
 from ..dispatch.producers.publish_soon import ThreadOutgoing
@@ -107,8 +108,8 @@ class Transport(Generic[T], metaclass=TransportType):
             raise
         return slot
 
-    def _read(self, query: Query[R]) -> R:
-        return self._dispatcher.query(query)
+    def _read(self, query: Query[R] | Job[R]) -> R:
+        return self._dispatcher.query(query) if isinstance(query, Query) else run_job(query, self._dispatcher.query)
 
     # -- publishing ---------------------------------------------------------------------------------------
 
@@ -678,7 +679,7 @@ class Transport(Generic[T], metaclass=TransportType):
             >>> [message.state for message in t.find("order-4711")]
             ['ready']
         """
-        return self._read(self._admin.find(key, seq, limit))
+        return self._read(self._admin.pauses.mark(self._admin.find(key, seq, limit)))
 
     def delete(self, seq: int) -> bool:
         """Delete one message unless it is running. Return whether it was deleted.

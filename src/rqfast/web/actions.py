@@ -102,7 +102,7 @@ def _redrive(transport: Transport[Any], seqs: list[int]) -> int:
 
 ACTIONS = {
     "pause": Action("Pause", "Paused {}", "group", targets.groups, _together(Transport.pause)),
-    "resume": Action("Resume", "Resumed {}", "group", targets.groups, _together(Transport.resume)),
+    "resume": Action("Resume", "Resumed {}", "group", targets.resumable_groups, _together(Transport.resume)),
     "release": Action("Release", "Released {}", "group", targets.held_groups, _together(Transport.release)),
     "purge": Action("Delete", "Deleted {}", "message", targets.messages, _each(_purge), True),
     "delete": Action("Delete", "Deleted {}", "message", targets.message, _each(Transport.delete), True),

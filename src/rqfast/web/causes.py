@@ -24,7 +24,7 @@ class ExplainedGroup:
     """A group with the causes of waiting that its state does not show.
 
     Attributes:
-        is_paused: Whether the group itself is paused. Its state also says so if only the queue is.
+        is_paused: Whether the group itself is paused. Its state also says so if the queue or its subscription is.
         is_unserved: Whether it is ready, but no live subscription matches it.
         overdue: What its worker reports about a handler that is past its timeout, or "".
         paused_subscriptions: The names of the paused subscriptions that serve it.

@@ -17,6 +17,7 @@ from ..messages import GroupInfo
 from ..text import count, escape_control_characters
 from ..transport.admin import SORTS_LAST
 from ..transport.operator_api import OperatorApi
+from ..transport.paused_groups import PausedGroups
 from ..transport.subscriptions import read_subscriptions
 from ..transport.sync import Transport
 from ..units import parse_rate
@@ -127,6 +128,17 @@ def groups(transport: Transport[Any], wanted: Filter) -> Targets:
     if wanted.queue:
         return Targets([None], 1)
     return _counted(_groups(transport, wanted), _up_to(transport, wanted))
+
+
+def resumable_groups(transport: Transport[Any], wanted: Filter) -> Targets:
+    """Like `groups`, but without those that are paused only by a subscription. Resuming them would change nothing."""
+    if wanted.queue:
+        return groups(transport, wanted)
+    found, paused = _groups(transport, wanted), PausedGroups(read_subscriptions(transport))
+    staying = [group.group_id for group in found if paused.includes(group.group_id, group.priority)]
+    skipped = set(staying) - OperatorApi(transport).paused_among(staying)
+    note = f"{count(len(staying), 'group')} will stay paused until you resume the subscription." if staying else ""
+    return _counted([group for group in found if group.group_id not in skipped], _up_to(transport, wanted), note)
 
 
 def held_groups(transport: Transport[Any], wanted: Filter) -> Targets:

@@ -16,6 +16,7 @@ import orjson
 from ...errors import SchemaError, StatementError
 from ...options import TransportOptions
 from ...sql import Statements, migrations
+from ...sql.paused_subscriptions import PAUSES
 from ..base import Rows
 from ..clock import (
     JUMP_THRESHOLD,
@@ -72,6 +73,7 @@ class QueueSetup:
             Unavailable: no leader in time. ConfigError: bad credentials. SchemaError, StatementError: bad tables.
         """
         survey = await self._identify()
+        self.statements.has_pauses_table = survey is not None and PAUSES in survey.objects
         if survey is not None and self._is_current(survey):
             migrations.check_complete(self.statements, self.options.queue, survey.objects, survey.columns)
         elif not is_open:
@@ -102,12 +104,13 @@ class QueueSetup:
     async def _survey(self) -> Survey | None:
         """Read the survey in one round trip. Return None if the database lacks a table or a column for it."""
         opening = self.statements.opening
+        names = [*migrations.expected(self.statements), PAUSES]
 
         async def read_tables() -> tuple[Survey, float]:
             survey = await self._read(
                 [opening["identity_read"]],
                 [opening["registry_versions"]],
-                [opening["objects"], orjson.dumps(migrations.expected(self.statements)).decode()],
+                [opening["objects"], orjson.dumps(names).decode()],
                 [opening["columns"]],
                 [opening["statistics_there"]],
                 [opening["clock"]],

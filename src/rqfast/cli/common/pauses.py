@@ -22,7 +22,10 @@ def resume_target(transport: Transport[Any], group: str | None, target: str) -> 
     if group is None:
         was_paused, notes = transport.stats().queue_paused, describe_pauses(transport)
     else:
-        was_paused = (info := OperatorApi(transport).group(group)) is not None and info.state == "paused"
+        api = OperatorApi(transport)
+        info = api.group(group)
+        was_paused = info is not None and info.state == "paused"
+        was_paused = was_paused and (bool(api.paused_among([group])) or api.settings().is_paused)
         notes = describe_pauses(transport, [info] if info else [], meant=group)
     transport.resume(group)
     if was_paused:
@@ -63,6 +66,15 @@ def suggest_subscription(queue: str | None, command: str, name: str) -> str:
     return suggest_command(None, command, *(["--queue", queue] if queue else []), "--subscription", name)
 
 
+def _describe_rival(queue: str | None, rival: KnownSubscription) -> str:
+    if rival.workers:
+        return f"Subscription {rival.name!r} still serves some of its groups."
+    return (
+        f"Some of its groups still count as ready for subscription {rival.name!r}, which has no live worker. "
+        f"To pause that too: {suggest_subscription(queue, 'pause', rival.name)}"
+    )
+
+
 def change_subscription(
     name: str, group: str | None, url: str | None, queue: str | None, json: bool, *, pause: bool
 ) -> None:
@@ -90,9 +102,7 @@ def change_subscription(
     elif not pause and not known[name].workers:
         lines.append("It has no live worker, so start one.")
     elif pause:
-        rivals = [one for one in known.values() if one.name != name and one.workers and not one.paused]
-        lines += [
-            f"Subscription {one.name!r} still serves some of its groups." for one in rivals if one.overlaps(known[name])
-        ]
+        rivals = [one for one in known.values() if one.name != name and not one.paused and one.overlaps(known[name])]
+        lines += [_describe_rival(queue, one) for one in rivals]
     values = {"subscription": name, "paused": pause, "known": name in known, "queue": queue or ""}
     print_result(json, values, "\n".join(lines))

@@ -7,18 +7,18 @@ first, end, min_priority
 (SELECT count(*) FROM {messages} k INDEXED BY {m_head} WHERE k.group_id={x})
 
 -- name: groups_unserved_in
--- parameters: now, names, prefixes, count, ranges
+-- parameters: now, names, prefixes, count, ranges, pauses
 -- short: chosen=c least=p part=r
 -- The largest ready groups that no subscription matches, each with the number of all. It reads only the groups in
 -- :ranges, a list of bounds. In :names, the digit of a priority comes before each name.
 WITH chosen(low,high,least) AS MATERIALIZED (
     SELECT value->>{selection.first},value->>{selection.end},value->>{selection.min_priority} FROM json_each(:prefixes)
-)
+), {paused_prefixes}
 SELECT g.group_id,count(*) OVER () FROM json_each(:ranges) part CROSS JOIN {groups} g INDEXED BY {g_key}
 WHERE g.group_id>=part.value->>{bounds.first} AND g.group_id<part.value->>{bounds.end}
     AND max(g.priority,0)||g.group_id NOT IN (SELECT value FROM json_each(:names))
     AND NOT EXISTS(SELECT 1 FROM chosen WHERE g.group_id>=low AND g.group_id<high AND max(g.priority,0)>=least)
-    AND {is_ready}
+    AND NOT {in_pause(g)} AND {is_ready}
 ORDER BY {depth_of(g.group_id)} DESC,g.group_id LIMIT :count
 
 -- name: groups_held_up

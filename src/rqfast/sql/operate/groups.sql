@@ -1,6 +1,6 @@
 -- Pages of groups, in several orders. `listed` (states.sql) has a row for each group.
 --
--- parameters: now, state, after_key, after_group, count, bounds
+-- parameters: now, state, after_key, after_group, count, bounds, pauses
 
 -- fragment: state_of
 -- The state that an operator sees for a group.
@@ -17,7 +17,8 @@ END
 -- fragment: with_details
 -- short: page=p
 -- The groups of the query {x}, which has their id, their sort key and their state.
-{with_reached(lim.upto>:bounds->>{bounds.first} AND lim.prefix<:bounds->>{bounds.end})}, {listed}
+{with_reached(lim.upto>:bounds->>{bounds.first} AND lim.prefix<:bounds->>{bounds.end})}
+,{paused_prefixes}, {listed(OR {in_pause(g)})}
 SELECT s.group_id,page.state,max(s.priority,0),s.depth,s.seq,s.attempts,s.at,s.due,s.token,s.until,{look_at}
     ,reached.prefix,reached.free_at,s.sleeping
 FROM ({x}) page

@@ -142,7 +142,9 @@ ORDER BY lim.prefix
 -- name: stats_waiting
 -- parameters: now
 -- How many groups wait for each reached limit, also while the whole queue is paused. The result is a JSON object.
-{with_reached(1)}, {tally(0)}
+{with_reached(1)}, {tally(0)} {waiting_by_limit}
+
+-- fragment: waiting_by_limit
 SELECT iif(EXISTS(SELECT 1 FROM reached),(
     SELECT json_group_object(limited_by,n)
     FROM (SELECT limited_by,sum(n) AS n FROM tally WHERE limited_by IS NOT NULL GROUP BY limited_by)

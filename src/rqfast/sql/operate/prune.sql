@@ -46,7 +46,8 @@ DELETE FROM {crashed} INDEXED BY {c_at} WHERE at<{look_at}-2592000
 DELETE FROM {workers} WHERE seen_at<{day_ago}
 
 -- name: prune_reports
-DELETE FROM {reports} INDEXED BY {r_seen} WHERE seen_at<{week_ago}
+-- A pause needs the reports, and this statement cannot name a table that may be missing. See reports_forget.
+DELETE FROM {reports} INDEXED BY {r_seen} WHERE seen_at<{look_at}-{WEEK} AND NOT {has_pauses_table}
 
 -- name: prune_ended
 -- Continue the removal of a limit. The timers of older clients do not know it.

@@ -27,6 +27,7 @@ sizes AS MATERIALIZED (
 
 -- fragment: sampled_due
 -- When the oldest of about 500 groups became ready. The steps vary, or they could meet only every other tenant.
+-- {x} can add a condition for group g.
 (
     WITH RECURSIVE probes(r) AS (
         SELECT min(rowid) FROM {groups}
@@ -35,7 +36,7 @@ sizes AS MATERIALIZED (
         FROM probes WHERE r IS NOT NULL
     )
     SELECT min(nullif(max((SELECT k.due {head}),0),0)) FROM probes CROSS JOIN {groups} g NOT INDEXED ON g.rowid=r
-    WHERE {reached_by(g.group_id)} IS NULL AND {is_ready}
+    WHERE {reached_by(g.group_id)} IS NULL AND {is_ready} {x}
 )
 
 -- fragment: spans
@@ -58,21 +59,28 @@ k.due NOT BETWEEN {x} AND (SELECT {look_at}) AND k.due>0
 -- fragment: bound_due
 (SELECT ifnull(due,{NEVER}) FROM bound)
 
--- fragment: unusual
--- The messages that are not due, and those older than `bound`. The age does not matter under a reached limit, so these
--- limits cut the names into ranges. The last range has no end, which makes it faster.
+-- fragment: ranges
+-- The age does not matter under a reached limit, so these limits cut the names into ranges. This lacks the last one.
 widest AS MATERIALIZED (SELECT prefix,upto FROM spans WHERE wider IS NULL),
 ranges(low,high,oldest) AS MATERIALIZED (
     SELECT prefix,upto,0 FROM widest
     UNION ALL
     SELECT lag(upto,1,'') OVER (ORDER BY prefix),prefix,{bound_due} FROM widest
-),
+)
+
+-- fragment: last_range
+-- Where the last range starts. It has no end, which makes it faster.
+(SELECT ifnull(max(upto),'') FROM widest)
+
+-- fragment: unusual
+-- The messages that are not due, and those older than `bound`.
+{ranges},
 unusual AS MATERIALIZED (
     SELECT k.group_id,k.due FROM ranges CROSS JOIN {messages} k INDEXED BY {m_head}
     WHERE k.group_id>=low AND k.group_id<high AND {is_unusual(oldest)}
     UNION ALL
     SELECT k.group_id,k.due FROM bound CROSS JOIN {messages} k INDEXED BY {m_head}
-    WHERE k.group_id>=(SELECT ifnull(max(upto),'') FROM widest) AND {is_unusual({bound_due})}
+    WHERE k.group_id>={last_range} AND {is_unusual({bound_due})}
 )
 
 -- fragment: tally
@@ -80,22 +88,28 @@ unusual AS MATERIALIZED (
 -- groups, and the lowest `due` is when the oldest became ready. {x} is a bound for that, or 0 if it is not needed.
 {sizes}, {spans}, bound AS MATERIALIZED (SELECT {x} AS due FROM sizes WHERE NOT are_few), {unusual},
 tally(limited_by,n,due) AS MATERIALIZED (
-    SELECT {reached_by(g.group_id)},1,(SELECT k.due {head}) FROM sizes CROSS JOIN {groups} g NOT INDEXED
-    WHERE are_few AND {is_ready}
+    {few_tested}
     -- Else begin with all groups, and move those of each reached limit to it.
     UNION ALL SELECT NULL,all_groups-blocked*NOT EXISTS(SELECT 1 FROM spans),due FROM bound,sizes
     UNION ALL SELECT prefix,n,NULL FROM spans
     UNION ALL SELECT wider,-n,NULL FROM spans
     -- Remove the blocked ones. Without a reached limit, their number was enough.
     UNION ALL SELECT {reached_by(group_id)},-1,NULL FROM (SELECT 0 FROM spans LIMIT 1) CROSS JOIN {blocked}
-    -- Remove those that are marked too early, and note the age of old ones.
-    UNION ALL SELECT limited_by,-(due IS NULL),due FROM (
-        SELECT {reached_by(g.group_id)} AS limited_by,iif({is_ready},(SELECT k.due {head}),NULL) AS due
-        FROM sizes CROSS JOIN {groups} g INDEXED BY {g_key}
-        WHERE NOT are_few AND {is_marked} AND g.group_id IN (
-            SELECT group_id FROM unusual
-            UNION ALL
-            SELECT group_id FROM {messages} INDEXED BY {m_lock} WHERE locked_by IS NOT NULL AND lock_expiry>={look_at}
-        )
+    UNION ALL {unusual_tested}
+)
+
+-- fragment: few_tested
+SELECT {reached_by(g.group_id)},1,(SELECT k.due {head}) FROM sizes CROSS JOIN {groups} g NOT INDEXED
+WHERE are_few AND {is_ready}
+
+-- fragment: unusual_tested
+-- Remove the groups that are marked too early, and note the age of old ones. {x} can add a condition for group g.
+SELECT limited_by,-(due IS NULL),due FROM (
+    SELECT {reached_by(g.group_id)} AS limited_by,iif({is_ready},(SELECT k.due {head}),NULL) AS due
+    FROM sizes CROSS JOIN {groups} g INDEXED BY {g_key}
+    WHERE NOT are_few AND {is_marked} {x} AND g.group_id IN (
+        SELECT group_id FROM unusual
+        UNION ALL
+        SELECT group_id FROM {messages} INDEXED BY {m_lock} WHERE locked_by IS NOT NULL AND lock_expiry>={look_at}
     )
 )

@@ -50,9 +50,9 @@ CASE WHEN {x}.locked_by={PARKED} AND {x}.lock_expiry>={look_at} THEN EXISTS(
 ) ELSE 0 END
 
 -- fragment: listed
--- Each group with its first message and its lock.
+-- Each group with its first message and its lock. {x} can add a reason why group g is paused.
 listed(group_id,priority,paused,depth,seq,attempts,at,due,token,until,sleeping) AS NOT MATERIALIZED (
-    SELECT g.group_id,priority,paused OR (SELECT paused FROM {state})
+    SELECT g.group_id,priority,paused OR (SELECT paused FROM {state}) {x}
         ,(SELECT count(*) FROM {messages} WHERE group_id=g.group_id)
         ,h.seq,h.attempts,h.published_at,h.due,locked.locked_by,locked.lock_expiry,{sleeps(locked)}
     FROM {groups} g

@@ -39,24 +39,19 @@ FROM {state}
 -- The messages, those that are not due, the groups, those that only wait for a limit, the ready ones, and when the
 -- oldest of these became ready. ready.sql explains how.
 {with_reached(1)}, {tally({sampled_due})}
-SELECT (SELECT all_messages FROM sizes),iif(
-        (SELECT are_few FROM sizes)
-        ,(SELECT count(*) FROM {messages} INDEXED BY {m_head} WHERE due>(SELECT {look_at}))
-        ,(SELECT count(*) FROM unusual WHERE due>(SELECT {look_at}))
-    )
-    ,(SELECT all_groups FROM sizes)
-    ,ifnull(sum(n) FILTER(WHERE limited_by IS NOT NULL),0)
-    ,ifnull(sum(n) FILTER(WHERE limited_by IS NULL),0)
-    ,min(due) FILTER(WHERE limited_by IS NULL AND due>0)
+SELECT (SELECT all_messages FROM sizes)
+    ,iif((SELECT are_few FROM sizes),{not_due},(SELECT count(*) FROM unusual WHERE due>(SELECT {look_at})))
+    ,{group_counts}
 FROM tally WHERE {going}
 
--- name: stats_paused
--- The messages of paused groups, except those that count as delayed, running or retrying.
-SELECT ifnull(sum(
-    (SELECT count(*) FROM {messages} k INDEXED BY {m_head} WHERE k.group_id=g.group_id AND k.due<={look_at})
-    -{live({look_at})}
-),0)
-FROM {groups} g INDEXED BY {g_due} WHERE g.ready_at<>0 AND g.ready_at={PAUSED}
+-- fragment: not_due
+(SELECT count(*) FROM {messages} INDEXED BY {m_head} WHERE due>(SELECT {look_at}))
+
+-- fragment: group_counts
+(SELECT all_groups FROM sizes)
+,ifnull(sum(n) FILTER(WHERE limited_by IS NOT NULL),0)
+,ifnull(sum(n) FILTER(WHERE limited_by IS NULL),0)
+,min(due) FILTER(WHERE limited_by IS NULL AND due>0)
 
 -- name: stats_up_to
 -- parameters: groups, seq
