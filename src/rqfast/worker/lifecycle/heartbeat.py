@@ -48,13 +48,15 @@ class Heartbeat:
         self._task: asyncio.Task[None] | None = None
         self._copy: list[str] = []
 
-    def start(self, subscriptions: Iterable[Subscription]) -> None:
+    def start(self, subscriptions: Iterable[Subscription], *, prune: bool) -> None:
+        """Start to report. With `prune`, the first report deletes those that are older than a week."""
         of_queue = [one for one in subscriptions if one.address is None]
         filters = [(one.selection.groups, one.selection.prefix, one.min_priority) for one in of_queue]
         selections = self._statement("selections_save", orjson.dumps(filters).decode())
         digest = hashlib.sha256(orjson.dumps([self._describe()["serves"], filters])).hexdigest()[:16]
         self._copy = self._statement("report_keep", digest)
-        self._task = asyncio.create_task(self._run(selections), name="rqfast: heartbeat")
+        once = [[self._api.statements.operate["reports_forget"]]] if prune else []
+        self._task = asyncio.create_task(self._run(selections, once), name="rqfast: heartbeat")
 
     async def stop(self, timeout: float) -> None:
         """Report that the worker has ended, unless that takes too long."""
@@ -69,15 +71,16 @@ class Heartbeat:
         except (RqfastError, TimeoutError) as error:
             log.debug("could not report the end of worker %r: %s", self._worker_id, error)
 
-    async def _run(self, selections: list[str]) -> None:
+    async def _run(self, selections: list[str], once: list[list[str]]) -> None:
         while True:
             about, overdue = self._describe(), self._overdue()
             about["serves"] += [OVERDUE + text for text in overdue]
             seen = self._statement("worker_seen", orjson.dumps(about).decode())
             try:
-                await self._api.run([seen, selections, self._copy])
+                await self._api.run([seen, selections, self._copy, *once])
             except RqfastError as error:
                 log.debug("could not report that worker %r is alive: %s", self._worker_id, error)
+            once = []
             for _ in range(math.ceil(INTERVAL / CHECK_INTERVAL)):
                 await asyncio.sleep(min(INTERVAL, CHECK_INTERVAL))
                 if self._overdue() != overdue:

@@ -1,10 +1,13 @@
-"""Warns about subscriptions of one worker that compete for the same messages."""
+"""Warns about subscriptions that compete for the same messages."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from itertools import product
 
+from ...transport.subscriptions import KnownSubscription, Selection
+from ..consumer import Consumer
 from ..subscription import Subscription
 from .schedules import Schedule
 
@@ -25,6 +28,25 @@ def warn_about_overlaps(subscriptions: Sequence[Subscription], schedules: Sequen
                 "one of them; if both need it, publish a copy to a group of each",
                 first.name, first.description, second.name, second.description,
             )  # fmt: skip
+
+
+def warn_about_escaped_pauses(consumers: Sequence[Consumer], paused: Sequence[KnownSubscription]) -> None:
+    """Log a warning for each consumer that serves groups of a paused subscription that this worker does not have."""
+    names = {consumer.name for consumer in consumers}
+    for other, consumer in product(paused, consumers):
+        shared = [one.text for one in other.selections if _shares_groups(consumer.subscription, one)]
+        if shared and other.name not in names and not consumer.paused:
+            log.warning(
+                "%s: this subscription runs, although the paused subscription %r (%s) has served the same groups; "
+                "if it was renamed, pause %r too, or keep the old name with name=%r",
+                consumer.name, other.name, "; ".join(shared), consumer.name, other.name,
+            )  # fmt: skip
+
+
+def _shares_groups(subscription: Subscription, reported: Selection) -> bool:
+    if reported.groups is None:
+        return reported.text == subscription.description
+    return subscription.address is None and subscription.selection.overlaps(reported.groups)
 
 
 def _compete(first: Subscription, second: Subscription) -> bool:

@@ -7,9 +7,11 @@ import logging
 from collections.abc import Sequence
 from typing import Any
 
+from ...backends.base import Query
 from ...errors import RqfastError
 from ...sql.paused_subscriptions import PAUSED, PAUSES_TABLE_EXISTS, change_pause
 from ...transport.aio import AsyncTransport
+from ...transport.subscriptions import KnownSubscription, known_subscriptions
 from ...transport.user_sql import Database
 from ..consumer import Consumer
 
@@ -29,11 +31,20 @@ class Pauses:
         self._task: asyncio.Task[None] | None = None
         self._changes = 0
 
-    async def start(self, consumers: Sequence[Consumer]) -> None:
-        """Pause the consumers that are paused in the database, and start to poll it."""
+    async def start(self, consumers: Sequence[Consumer]) -> list[KnownSubscription]:
+        """Pause the consumers that are paused in the database, and start to poll it.
+
+        Return the paused subscriptions that workers of this queue have reported.
+        """
         self._consumers = consumers
-        self._apply(await self._read())
+        names = await self._read()
+        self._apply(names)
         self._task = asyncio.create_task(self._poll(), name="rqfast: pauses")
+        if not names:
+            return []
+        read = [self._api.statements.operate["stats_reports"], self._api.now()]
+        reports = await self._api.query(Query(["stats_reports"], [read], lambda rows: rows[0]))
+        return [one for one in known_subscriptions(reports, names) if one.paused]
 
     async def stop(self) -> None:
         if self._task is not None:

@@ -28,7 +28,7 @@ from ..subscription import Subscription
 from .burst import wait_until_done
 from .heartbeat import Heartbeat
 from .lease_renewal import LeaseRenewer
-from .overlaps import warn_about_overlaps
+from .overlaps import warn_about_escaped_pauses, warn_about_overlaps
 from .paused_subscriptions import Pauses
 from .schedules import store_schedules, watch_schedules
 
@@ -183,13 +183,14 @@ class RunningWorker:
         warn_about_overlaps(self._worker.subscriptions, self._worker.schedules, self._worker._overlapping)
         await store_schedules(self.transport, self._worker.name, self._worker.schedules)
         self.lease_renewer.start([one.slots for one in self.consumers])
-        await self.pauses.start(self.consumers)
+        paused = await self.pauses.start(self.consumers)
+        warn_about_escaped_pauses(self.consumers, paused)
         routes = JobRoutes(self.transport, self._worker.schedules, self.consumers)
         for consumer in self.consumers:
             consumer.routes = routes if consumer.subscription.address is None else None
             consumer.start()
         self._watching = self.loop.create_task(watch_schedules(self.transport, self._worker.schedules))
-        self._heartbeat.start(consumer.subscription for consumer in self.consumers)
+        self._heartbeat.start((consumer.subscription for consumer in self.consumers), prune=not paused)
         served = ", ".join(f"{one.name} ({one.subscription.description})" for one in self.consumers)
         log.info("worker %r serves %s on %s", self._worker.name, served, self.transport)
         self.ready.set()
