@@ -246,6 +246,8 @@ class FoundMessage(StoredMessage[T_co]):
         limited_by: the prefix of the limit that delays it, or None. "" is the limit of all groups.
         sleeping: whether a retrying message waits in `Context.sleep`, and not after a failure.
         traceback: where the handler of a dead letter failed, without local variables, or None.
+        moved_to: the group that got a copy in its place, as with `dead_letter="group"`, or None. The message itself is
+            only in the history, so `redrive` does not return it.
     """
 
     state: str = field(default_factory=required)
@@ -256,6 +258,7 @@ class FoundMessage(StoredMessage[T_co]):
     limited_by: str | None = field(default=None, kw_only=True)
     sleeping: bool = field(default=False, kw_only=True)
     traceback: str | None = field(default=None, repr=False, kw_only=True)
+    moved_to: str | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         old_forms.check_required(self, "state")

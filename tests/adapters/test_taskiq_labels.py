@@ -160,6 +160,7 @@ def test_a_task_expires(place: Place, way: str) -> None:
 def test_a_task_waits_for_its_delay(place: Place, way: str) -> None:
     async def scenario() -> None:
         app = App(place, min_priority=3)
+        await app.broker.queue.keep_history(HOUR)
         await app.send(way, {"delay": 600, "expires": 300, "priority": 3}, {})
         async with working(app.broker):
             message = await app.delayed()
@@ -168,6 +169,7 @@ def test_a_task_waits_for_its_delay(place: Place, way: str) -> None:
             app.clock.advance(600)
             await until(lambda: app.seen, "the task")
             await until(lambda: is_empty(app.broker), "its acknowledgement")
+            assert [one.seq for one in await app.broker.queue.history() if one.state == "done"] == [message.seq]
         assert len(app.seen) == 1
 
     run(scenario())

@@ -58,14 +58,14 @@ def test_a_group_is_no_prefix_and_without_both_all_groups_return(view, group):
 
 
 def test_a_message_is_unchanged_and_its_attempts_start_again(view, clock):
-    seq = view.publish("a", {"n": 10**30}, 3, key="order-1", headers={"trace": "x"}, rank=2, expires=60)
+    seq = view.publish("a", {"n": 10**30}, 3, key="order-1", headers={"trace": "x"}, rank=2, expires=2 * HOUR)
     view.nack(view.claim())
     first = view.claim()
     view.ack(first)
     clock.advance(HOUR)
     assert view.replay("a", **ALWAYS) == 1
     [found] = view.find("order-1")
-    assert (found.state, found.rank) == ("ready", 2)
+    assert (found.state, found.rank, found.expires_at) == ("ready", 2, pytest.approx(clock.now + HOUR, abs=0.01))
     again = view.claim(min_priority=3)
     assert (again.seq, again.raw, again.key, again.headers) == (seq, first.raw, "order-1", {"trace": "x"})
     assert (first.attempts, again.attempts) == (2, 1)
@@ -90,6 +90,73 @@ def test_only_handled_messages_return(view, clock):
     assert view.replay(**ALWAYS) == 1
     assert drain(view) == {"done": [1]}
     assert {one.group_id for one in view.dead_letters()} == {"dead", "expired"}
+
+
+def test_expired_messages_stay_out_and_the_others_can_still_expire(view, clock, caplog):
+    handle(view, Message("a", "short", expires=10), Message("a", "long", expires=100), ("a", "forever"))
+    clock.advance(50)
+    assert view.claim() is view.claim() is None
+    assert view.replay(**ALWAYS) == 2
+    assert "left out 1 expired message" in caplog.text
+    assert [one.event for one in view.history()] == ["short"]
+    clock.advance(51)
+    assert view.claim(wait=30).event == "forever"
+    assert [(one.event, one.reason) for one in view.dead_letters()] == [("long", "expired")]
+
+
+@pytest.mark.parametrize("way", ["slow handler", "counted retry", "uncounted retry", "deferred", "ended lease"])
+def test_a_message_that_was_handled_after_its_expiry_stays_out(view, clock, way):
+    view.publish("a", 1, key="code", expires=10)
+    expires_at, lease = view.peek("a")[0].expires_at, view.claim(visibility=30)
+    if way == "deferred":
+        view.defer(lease, 30, count=False)
+    elif way.endswith("retry"):
+        view.nack(lease, 30, count=way == "counted retry")
+    clock.advance(20)
+    assert view.claim() is view.claim() is None
+    if way != "slow handler":
+        clock.advance(20)
+        lease = view.claim()
+    view.ack(lease)
+    assert [(one.state, one.expires_at) for one in view.find("code")] == [("done", expires_at)]
+    assert view.replay(**ALWAYS) == 0
+
+
+@pytest.mark.parametrize("is_returned", [False, True])
+@pytest.mark.parametrize(
+    ("if_waiting", "expires", "left"),
+    [("skip", 5, 80), ("skip", 500, 500), ("skip", None, None), ("replace", 5, 5), ("replace", None, None)],
+)
+def test_a_merged_message_has_the_merged_expiry(view, clock, is_returned, if_waiting, expires, left):
+    view.publish("a", 1, key="code", expires=100)
+    lease = view.claim(visibility=10)
+    if is_returned:
+        view.nack(lease, count=False)
+    clock.advance(20)
+    view.publish("a", 2, key="code", expires=expires, if_waiting=if_waiting)
+    drain(view)
+    assert [one.expires_at and round(one.expires_at - clock.now) for one in view.history()] == [left]
+
+
+@pytest.mark.slow
+def test_a_step_is_limited_in_bytes(q, view):
+    handle(view, *(("a", [n, "é" * 250_000]) for n in range(20)))
+    view.publish("a", [20])
+    with ending_after(q, 1), pytest.raises(RqfastError, match="interrupted"):
+        view.replay(**ALWAYS)
+    assert view.stats().messages == 8 + 1 and view.claim() is None
+    assert view.replay(**ALWAYS) == 12
+    assert [event[0] for event in drain(view)["a"]] == list(range(21))
+
+
+def test_a_large_group_waits_for_the_rest_although_its_first_message_expires(q, view, clock):
+    handle(view, Message("a", 0, expires=10), *(("a", n) for n in range(1, 2001)))
+    with ending_after(q, 1), pytest.raises(RqfastError, match="interrupted"):
+        view.replay(**ALWAYS)
+    clock.advance(20)
+    assert view.claim() is view.claim() is None
+    assert view.replay(**ALWAYS) == 1
+    assert drain(view) == {"a": list(range(1, 2001))}
 
 
 def test_running_and_paused_groups_keep_their_state(view):

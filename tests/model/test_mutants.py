@@ -220,7 +220,7 @@ NEW: dict[str, list[Edit]] = {
         Edit("ack_delete", re.compile(r"key NOT IN \(SELECT value FROM .*?=\?2\)\)\)"), "?2=?2"),
     ],
     "the verdict on settlements is not obeyed": [
-        Edit("settle_apply", re.compile(r" AND j\.key NOT IN \(.*?=\?2\)\)\)"), ""),
+        Edit("settle_apply", re.compile(r" AND key NOT IN \(.*?=\?2\)\)\)"), ""),
     ],
     "the verdict on dead letters is not obeyed": [
         Edit("dead_insert", "j.key NOT IN (SELECT value", "?2=?2 OR j.key NOT IN (SELECT value"),
@@ -553,7 +553,7 @@ KEYED: dict[str, list[Edit]] = {
     "a former holder can finish what waits again": [Edit("offered_do", "locked_by=NULL", "locked_by=locked_by")],
     "a message expires before it is due": [Edit("publish_expires", "due+", "published_at+")],
     "the timer runs too late": [Edit("publish_timer", "next_timer>e", "next_timer<e")],
-    "a retry that does not count costs an attempt": [Edit("settle_apply", " OR n IS NOT NULL", "")],
+    "a retry that does not count costs an attempt": [Edit("settle_apply", " OR n NOTNULL", "")],
     "cancel takes what is in work": [Edit("cancel", NOT_RUNNING, "")],
     "cancel takes other keys": [Edit("cancel", "=?2->>0", ">=?2->>0")],
     "cancel ends after a step": [Edit("cancel_step", "iif(count(*)=?6,max(seq),NULL)", "NULL")],
@@ -755,9 +755,9 @@ def test_the_machine_finds_a_mutant_and_tells_it_in_a_few_steps(name: str) -> No
     assert any(line.startswith("#   t=") for line in told), "\n".join(told)
 
 
-OBEYS = re.compile(r" AND j\.key NOT IN \(.*?=\?2\)\)\)")
+OBEYS = re.compile(r" AND key NOT IN \(.*?=\?2\)\)\)")
 OTHER = (
-    ' AND NOT EXISTS(SELECT 1 FROM "messages" o WHERE o.group_id=j.value->>2 AND o.seq<>j.value->>0 '
+    ' AND NOT EXISTS(SELECT 1 FROM "messages" o WHERE o.group_id=value->>2 AND o.seq<>value->>0 '
     f"AND o.locked_by IS NOT NULL AND o.lock_expiry>={T})"
 )
 

@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 from contextlib import closing
 from datetime import UTC, datetime
 from functools import partial
@@ -12,6 +13,7 @@ from pathlib import Path
 import pytest
 
 import rqfast
+from tests.contract.operating import ALWAYS
 from tests.support.backends import ENGINES
 from tests.support.older import source_of
 from tests.support.place import Place
@@ -42,6 +44,13 @@ with rqfast.connect(queue=os.environ["RQFAST_QUEUE"]) as queue:
     for year in (2101, 2102):
         assert queue.replay("order", since=datetime(2000, 1, 1, tzinfo=UTC), until=datetime(year, 1, 1, tzinfo=UTC))
         queue.ack(queue.claim())
+"""
+HANDLE_A_CODE = """
+import os, sys, rqfast
+with rqfast.connect(queue=os.environ["RQFAST_QUEUE"]) as queue:
+    queue.keep_history(86400)
+    queue.publish("mail", sys.argv[1], expires=600)
+    queue.ack(queue.claim())
 """
 WORKER = """
 import os, rqfast
@@ -98,6 +107,34 @@ def test_no_replay_is_repeated(place):
         replay = partial(queue.replay, "order", since=datetime(2000, 1, 1, tzinfo=UTC))
         assert [replay(until=datetime(year, 1, 1, tzinfo=UTC)) for year in (2101, 2102, 2103)] == [0, 0, 1]
         assert queue.claim().event == "paid"
+
+
+def test_the_history_keeps_expiries_from_the_upgrade_on(place):
+    old("-c", HANDLE_A_CODE, "before")
+    rqfast.connect(**place.options).close()
+    old("-c", HANDLE_A_CODE, "after")
+    new("-m", "rqfast", "verify", "--queue", place.queue)
+    with rqfast.connect(**place.options | {"clock": lambda: time.time() + 601}) as queue:
+        assert queue.replay(**ALWAYS) == 1
+        assert [one.event for one in queue.peek("mail")] == ["before"]
+
+
+def test_keep_history_upgrades_a_history_that_the_release_has_turned_on(place):
+    with rqfast.connect(**place.options) as queue:
+        old("-c", HANDLE_A_CODE, "old")
+        new("-c", HANDLE_A_CODE, "new")
+        assert [one.event for one in queue.history() if one.expires_at] == ["new"]
+
+
+def test_the_release_replays_no_dead_letter_of_this_version(place):
+    worker = rqfast.Worker(**place.options)
+    worker.subscriber(group="a", max_attempts=1, dead_letter="failed")(lambda bad: rqfast.Dead("bad") if bad else None)
+    with rqfast.connect(**place.options) as queue:
+        queue.keep_history(86400)
+        queue.publish_many([("a", True), ("a", False)])
+        worker.run(burst=True)
+        old("-m", "rqfast", "replay", "--since", "2000-01-01", "--until", "2100-01-01", "--yes")
+        assert [one.event for one in queue.peek("a")] == [False]
 
 
 def test_an_import_continues_behind_the_lines_that_only_the_queue_knows(place):

@@ -223,7 +223,8 @@ class RqfastBroker(AsyncBroker):
             await self._refuse(lease, f"taskiq cannot read the message: {error}")
             return None
         if delayed is not None:
-            await self.queue.ack(lease, publish=[delayed])
+            mark = self.queue.worker_api.mark_as_moved(lease, "deleted", lease.group_id, "its task has a delay", None)
+            await self.queue.ack(lease, publish=[delayed], with_statements=[mark])
             return None
         if self.find_task(message.task_name) is None:
             reason = f"this worker has no task {message.task_name!r}"

@@ -195,12 +195,27 @@ CREATE TABLE {history}(
     attempts INT NOT NULL,
     due REAL NOT NULL,
     priority INT,
-    state TEXT NOT NULL,  -- 'done' or 'deleted'
+    state TEXT NOT NULL,  -- 'done', 'deleted' or 'dead'
     token TEXT,  -- of its last lease
     error TEXT,
     claimed_at REAL,
     done_at REAL NOT NULL
 )
+
+-- name: history_expires
+-- since: 4.9
+-- From this time on, a replay leaves the message out.
+ALTER TABLE {history} ADD COLUMN expires REAL
+
+-- name: history_reason
+-- since: 4.9
+-- Why a worker has replaced the message with a copy, see history_moved.
+ALTER TABLE {history} ADD COLUMN reason TEXT
+
+-- name: history_moved_to
+-- since: 4.9
+-- The group of that copy.
+ALTER TABLE {history} ADD COLUMN moved_to TEXT
 
 -- name: h_done
 -- since: 3
@@ -346,6 +361,11 @@ ALTER TABLE {messages} ADD COLUMN started INT
 -- since: 4.6
 -- How many crashes had counted for the message before that start.
 ALTER TABLE {messages} ADD COLUMN crashes INT
+
+-- name: messages_valid_until
+-- since: 4.9
+-- A message that was claimed in time can lose its `expires`. This keeps it for the history (the fragment keep_expiry).
+ALTER TABLE {messages} ADD COLUMN valid_until REAL
 
 -- name: crashed
 -- since: 4.6
@@ -629,7 +649,7 @@ CREATE VIEW IF NOT EXISTS {offered}({fields()},due,lifetime,if_waiting,dedup_id)
 
 -- name: offered_do
 -- since: 4.1
--- changed: 4.6
+-- changed: 4.9
 -- Publishes one message, see queue/if_waiting.sql.
 CREATE TRIGGER IF NOT EXISTS {offered_do} INSTEAD OF INSERT ON {offered} BEGIN
     {find_waiting};

@@ -254,13 +254,16 @@ class AdminFactory:
         )
 
     def _past(self, row: list[Any]) -> FoundMessage[Any]:
-        state, token, claimed_at, done_at = row[_MORE:]
+        state, token, claimed_at, done_at, expires, reason, moved_to = row[_MORE:]
         return FoundMessage(
             **self._stored(row),
             state=state,
             worker_id=worker_of_token(token) if token and token != PARKED else None,
             claimed_at=_time(claimed_at),
             done_at=float(done_at),
+            expires_at=_time(expires),
+            reason=reason,
+            moved_to=moved_to,
         )
 
     def history(

@@ -573,13 +573,13 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         self, group_id: str | None = None, *, prefix: str | None = None, since: datetime, until: datetime
     ) -> CallFuture[int]:
         """See `Transport.replay`. It consists of several calls, so await it before a call that must follow it."""
-        return self._dispatcher.run(self._replay, Replay(self._admin, group_id, prefix, since, until))
+        return self._dispatcher.run(self._replay, Replay.of(self._admin, group_id, prefix, since, until))
 
     async def _replay(self, call: Replay) -> int:
         with call.reporting_progress():
             for step in call.steps():
                 await (self._read(step) if isinstance(step, Query) else self._dispatcher.operate(step))
-        return call.moved
+        return call.result()
 
     def schedule(
         self,

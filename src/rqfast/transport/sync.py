@@ -802,9 +802,11 @@ class Transport(Generic[T], metaclass=TransportType):
     ) -> int:
         """Move the messages that were handled in a period from the history back to the queue. Return their number.
 
-        They keep their ids, events, keys, headers, ranks and due times. So within a rank, they come in their old order,
-        before the messages that wait. Their attempts and steps start again. Deleted, cancelled and expired messages
-        stay out. It logs a warning if the history begins after `since`.
+        They keep their ids, events, keys, headers, ranks, due times and expiries. So within a rank, they come in their
+        old order, before the messages that wait. Their attempts and steps start again.
+
+        Messages of `Drop()` return too. Dead letters and deleted or cancelled messages stay out. So do those that have
+        expired by now, and it logs a warning with their number. It also warns if the history begins after `since`.
 
         Workers can keep running. If you repeat the call with the same times, also after an interruption, it returns no
         message twice.
@@ -822,16 +824,17 @@ class Transport(Generic[T], metaclass=TransportType):
         Example:
             >>> count = t.replay(prefix="billing/", since=deployed_at, until=fixed_at)
         """
-        return self._replay(Replay(self._admin, group_id, prefix, since, until))
+        call = Replay.of(self._admin, group_id, prefix, since, until)
+        self._replay(call)
+        return call.result()
 
-    def _replay(self, call: Replay) -> int:
+    def _replay(self, call: Replay) -> None:
         with call.reporting_progress():
             for step in call.steps():
                 if isinstance(step, Query):
                     self._read(step)
                 else:
                     self._run(step)
-        return call.moved
 
     def schedule(
         self,

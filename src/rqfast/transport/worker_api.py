@@ -31,6 +31,7 @@ from ..backends.commit_watch import CommitWatch
 from ..messages import PublishItem
 from ..schedules import Rule
 from ..sql import Statements
+from .admin import json_list
 from .publish_hooks import UNOBSERVED
 
 if TYPE_CHECKING:
@@ -146,6 +147,10 @@ class WorkerApi:
         """
         settlement = Settlement(lease, DEAD, validation.shortened_reason(reason), error)
         return self._dispatcher.submit(settlement, self._operations.transaction([settlement], (), with_statements))
+
+    def mark_as_moved(self, lease: Lease[Any], state: str, group: str, reason: str, error: str | None) -> list[Any]:
+        """Return the statement for an ack that replaces a message with a copy. It keeps a replay from returning it."""
+        return [self.statements.operate["history_moved"], json_list([state, group, reason, error]), lease.seq]
 
     def commit_step(
         self,

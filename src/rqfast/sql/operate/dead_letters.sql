@@ -45,12 +45,12 @@ UPDATE {lane} SET (done,picked)=(
 WHERE lane=:lane
 
 -- fragment: picked_rows
--- The saved rows of the table {x}, as d. A replay uses this fragment and the next four for the history.
+-- The saved rows of the table {x}, as d. A replay uses this fragment and the next three for the history.
 {picked} j CROSS JOIN {x} d NOT INDEXED ON d.seq=j.value
 
 -- fragment: return_messages
--- Keep seqs and due times, so they come in their old order, before newer messages. {x} is their last error.
-INSERT INTO {messages}({fields()},due,error) SELECT {fields(d.)},d.due,{x}
+-- Keep seqs and due times, so they come in their old order, before newer messages. They also keep the column {x}.
+INSERT INTO {messages}({fields()},due,{x}) SELECT {fields(d.)},d.due,d.{x}
 
 -- fragment: return_groups
 -- A deleted group returns with the highest priority of its rows.
@@ -61,23 +61,20 @@ GROUP BY d.group_id
 ORDER BY min(d.seq)
 ON CONFLICT(group_id) DO UPDATE SET priority=excluded.priority WHERE {groups}.priority<0
 
--- fragment: return_ready
-UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at}
-WHERE group_id IN (SELECT d.group_id FROM {picked_rows({x})})
-
 -- fragment: delete_picked
 DELETE FROM {x}
 WHERE seq IN (SELECT value FROM {picked})
     AND seq BETWEEN (SELECT min(value) FROM {picked}) AND (SELECT max(value) FROM {picked})
 
 -- name: redrive_insert
-{return_messages(d.error)} FROM {picked_rows({dead})}
+{return_messages(error)} FROM {picked_rows({dead})}
 
 -- name: redrive_groups
 {return_groups({dead})}
 
 -- name: redrive_ready
-{return_ready({dead})}
+UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at}
+WHERE group_id IN (SELECT d.group_id FROM {picked_rows({dead})})
 
 -- name: redrive_delete
 {delete_picked({dead})}

@@ -5,7 +5,8 @@
 2
 
 -- operation: keep_history
-operate_all_followers, keep_history, history_add, history_prune
+-- It replaces history_add, because an older client may have created one that keeps no expiry.
+operate_all_followers, keep_history, history_end, history_add, history_prune
 
 -- fragment: history_start
 -- Since when the history is complete at the time {x}. If an older client has turned it on, its first row must tell.
@@ -17,20 +18,34 @@ UPDATE {state} SET keep=CAST({unwrap(:seconds)} AS REAL), kept_since=ifnull({his
 
 -- name: history_add
 -- since: 3
+-- changed: 4.9
 -- needed if: (SELECT keep FROM {state}) IS NOT NULL
 -- Copy each message that leaves the queue, except dead letters.
 CREATE TRIGGER IF NOT EXISTS {history_add} AFTER DELETE ON {messages}
 WHEN NOT EXISTS(SELECT 1 FROM {dead} d WHERE d.seq=OLD.seq)
 BEGIN
-    INSERT OR REPLACE INTO {history}({fields()},attempts,due,priority,state,token,error,claimed_at,done_at)
+    INSERT OR REPLACE INTO {history}({fields()},attempts,due,priority,state,token,error,claimed_at,done_at,expires)
     SELECT {fields(OLD.)},OLD.attempts,OLD.due,g.priority
         ,iif(s.busy={REMOVING},'deleted','done')
         ,OLD.locked_by,OLD.error
         ,iif(OLD.locked_by IS NOT NULL,g.last_claimed_at,NULL)
         ,s.t
+        -- An older client marks a message as overdue without keeping its expiry.
+        ,iif(ifnull(OLD.valid_until,OLD.expires)={OVERDUE},s.t,ifnull(OLD.valid_until,OLD.expires))
     FROM {state} s
     LEFT JOIN {groups} g INDEXED BY {g_key} ON g.group_id=OLD.group_id;
 END
+
+-- row: moved
+state, group, reason, error
+
+-- name: history_moved
+-- The same transaction has acked a message that no handler has finished, and has published a copy. This is sent like a
+-- statement of a user, with that row and the seq.
+UPDATE {history} SET (state,moved_to,reason,error)=(
+    SELECT v->>{moved.state},v->>{moved.group},v->>{moved.reason},ifnull(v->>{moved.error},error) FROM (SELECT ? AS v)
+)
+WHERE seq=?
 
 -- name: history_prune
 -- since: 3
@@ -65,7 +80,7 @@ DELETE FROM {history}
 -- A page of the rows {x}, newest first.
 SELECT {fields(h.)},h.attempts,h.due,max(coalesce(h.priority,0),0),h.error
     ,NULL  -- The history has no steps.
-    ,h.state,h.token,h.claimed_at,h.done_at
+    ,h.state,h.token,h.claimed_at,h.done_at,h.expires,h.reason,h.moved_to
 FROM {history} h {x}
     h.done_at>=max(:since,{look_at}-(SELECT keep FROM {state}))  -- Hide rows whose time is over.
     AND (h.done_at,h.seq)<(:before_time,:before_seq)

@@ -5,8 +5,7 @@
 
 -- row: replay
 -- The fields of :call.
-first, end,  -- the bounds of the groups
-since, until,
+since, until, min_priority,
 began_at,    -- Messages that are handled during the call stay out.
 holder       -- the seq of the message that blocks its group until the next step, if any
 
@@ -14,10 +13,14 @@ holder       -- the seq of the message that blocks its group until the next step
 -- The time {x} as the column `earlier` of {replayed} has it.
 ','||CAST(({x})*1e6 AS INT)||','
 
+-- fragment: valid_at
+-- True if the row d of the history has not expired at {x}.
+ifnull(d.expires>{x},1)
+
 -- fragment: to_replay
--- True if the call returns the row d of the history.
+-- True if the call returns the row d of the history, unless it has expired.
 +d.done_at BETWEEN :call->>{replay.since} AND min(:call->>{replay.until},:call->>{replay.began_at})
-AND d.state='done'
+AND d.state='done' AND max(ifnull(d.priority,0),0)>=:call->>{replay.min_priority}
 AND NOT EXISTS(
     SELECT 1 FROM {replayed} r
     WHERE r.seq=d.seq AND (r.until=:call->>{replay.until} OR instr(r.earlier,{listed_time(:call->>{replay.until})}))
@@ -29,31 +32,36 @@ AND NOT EXISTS(
 SELECT {look_at},keep,{history_start({look_at})} FROM {state}
 
 -- name: replay_count
--- parameters: call
-SELECT count(*) FROM {history} d INDEXED BY {h_group}
-WHERE d.group_id>=:call->>{replay.first} AND d.group_id<:call->>{replay.end} AND {to_replay}
+-- parameters: now, call, ranges
+-- How many messages are valid, and how many have expired. :ranges is a list of bounds that do not overlap.
+SELECT total({valid_at({look_at})}),total(NOT {valid_at({look_at})})
+FROM json_each(:ranges) j CROSS JOIN {history} d INDEXED BY {h_group}
+WHERE d.group_id>=j.value->>{bounds.first} AND d.group_id<j.value->>{bounds.end} AND {to_replay}
 
 -- name: replay_page
--- parameters: call, group, done_at, seq, count
--- The messages from this position on, group by group.
-SELECT d.group_id,d.done_at,d.seq FROM {history} d INDEXED BY {h_group}
-WHERE (d.group_id,d.done_at,d.seq)>=({unwrap(:group)},:done_at,:seq)
-    AND d.group_id<:call->>{replay.end} AND {to_replay}
+-- parameters: call, bounds, done_at, seq, count
+-- The messages after this position in the first group, group by group.
+SELECT d.group_id,d.done_at,d.seq,ifnull(d.expires,{NEVER})
+    ,length(CAST(d.event AS BLOB))+ifnull(length(CAST(d.headers AS BLOB)),0)
+FROM {history} d INDEXED BY {h_group}
+WHERE (d.group_id,d.done_at,d.seq)>(:bounds->>{bounds.first},:done_at,:seq)
+    AND d.group_id<:bounds->>{bounds.end} AND {to_replay} AND {valid_at(:call->>{replay.began_at})}
 ORDER BY d.group_id,d.done_at,d.seq LIMIT :count
 
 -- operation: replay
-replay_pick, replay_insert, replay_groups, replay_unblock, replay_block, replay_ready, replay_remember, replay_delete
+replay_pick, replay_insert, replay_groups, replay_unblock, replay_block, replay_ready, replay_remember, replay_delete,
+timer_next
 
 -- name: replay_pick
--- Check each message again, because another call may have returned it since the read.
+-- Check each message again, because it may have expired since the read, or another call may have returned it.
 UPDATE {lane} SET (done,picked)=(
     SELECT count(*),json_group_array(j.value) FROM json_each(:seqs) j
-    WHERE EXISTS(SELECT 1 FROM {history} d WHERE d.seq=j.value AND {to_replay})
+    WHERE EXISTS(SELECT 1 FROM {history} d WHERE d.seq=j.value AND {to_replay} AND {valid_at({t})})
 )
 WHERE lane=:lane
 
 -- name: replay_insert
-{return_messages(NULL)} FROM {picked_rows({history})}
+{return_messages(expires)} FROM {picked_rows({history})}
 
 -- name: replay_groups
 {return_groups({history})}
@@ -62,9 +70,14 @@ WHERE lane=:lane
 -- The error of the message that blocks its group. Operators see it as the reason.
 'waiting for the rest of a replay'
 
+-- fragment: step_groups
+-- The groups of this step, also those whose messages have all expired since the read.
+SELECT (SELECT group_id FROM {history} WHERE seq=j.value) FROM json_each(:seqs) j
+
 -- name: replay_unblock
 UPDATE {messages} INDEXED BY {m_lock} SET locked_by=NULL, lock_expiry=NULL, error=NULL
-WHERE group_id IN (SELECT d.group_id FROM {picked_rows({history})})
+WHERE group_id IN ({step_groups})
+    AND (:call->>{replay.holder} IS NULL OR {noted(done)})  -- An empty step has no other message to block the group.
     AND locked_by IS NOT NULL AND locked_by={PARKED} AND error={UNFINISHED} AND attempts=0
 
 -- name: replay_block
@@ -74,7 +87,7 @@ UPDATE {messages} SET locked_by={PARKED}, lock_expiry={t}+60, error={UNFINISHED}
 WHERE seq=(SELECT value FROM {picked} WHERE value=:call->>{replay.holder})
 
 -- name: replay_ready
-{return_ready({history})}
+UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at} WHERE group_id IN ({step_groups})
 
 -- name: replay_remember
 -- If `until` is still to come, the messages can be handled again before it, and a repetition must skip them. That

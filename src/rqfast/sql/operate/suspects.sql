@@ -41,7 +41,7 @@ seq, token, crashes
 INSERT INTO {messages}(seq,group_id,event,crashes)
 SELECT value->>{start.seq},'','',value->>{start.crashes} FROM json_each(?)
 WHERE (SELECT locked_by FROM {messages} WHERE seq=value->>{start.seq})=value->>{start.token}
-ON CONFLICT(seq) DO UPDATE SET started=attempts, crashes=excluded.crashes, expires=NULL
+ON CONFLICT(seq) DO UPDATE SET started=attempts, crashes=excluded.crashes, expires=NULL, {keep_expiry}
 
 -- row: row_past
 name, failures, crashes, state

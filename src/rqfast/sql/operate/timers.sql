@@ -100,7 +100,7 @@ DELETE FROM {messages} INDEXED BY {m_expires} WHERE {expired_rows(e.attempts=0)}
 -- Messages that were claimed in time do not expire, unless they come back unused, or their process dies
 -- before a handler gets them (queue/expiry.sql).
 UPDATE {messages} INDEXED BY {m_expires}
-SET expires=iif({is_untouched} AND locked_by IS NOT {PARKED},{OVERDUE},NULL)
+SET expires=iif({is_untouched} AND locked_by IS NOT {PARKED},{OVERDUE},NULL), {keep_expiry}
 WHERE {expired_rows(e.attempts>0)}
 
 -- name: timer_missed

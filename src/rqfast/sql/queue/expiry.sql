@@ -6,6 +6,10 @@
 -- The `expires` of such a message. It is a date that all clients can show, and that no timer reaches.
 32e9
 
+-- fragment: keep_expiry
+-- Each statement that clears or marks `expires` also sets this.
+valid_until=ifnull(valid_until,expires)
+
 -- fragment: returned_late
 -- The marked messages that these settlements have unclaimed.
 {messages} INDEXED BY {m_expires}

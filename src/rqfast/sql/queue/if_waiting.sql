@@ -41,7 +41,7 @@ WHERE group_id=(SELECT m.group_id FROM {messages} m WHERE m.seq={becomes})
     AND locked_by IS NOT NULL AND lock_expiry<NEW.published_at
 ON CONFLICT(seq) DO UPDATE SET locked_by=NULL, lock_expiry=0
     -- It was claimed in time, so it must not expire when attempts is 0 again.
-    ,attempts=attempts-excluded.attempts, expires=iif(excluded.attempts,NULL,expires)
+    ,attempts=attempts-excluded.attempts, expires=iif(excluded.attempts,NULL,expires), {keep_expiry}
 
 -- fragment: store_or_merge
 -- Store a new message, or change the one that waits. The INSERT conflicts only if find_waiting has chosen a message.
@@ -56,12 +56,13 @@ ON CONFLICT(seq) DO UPDATE SET
     started=iif({replaces},NULL,started),
     crashes=iif({replaces},NULL,crashes),
     error=iif({replaces},NULL,error),
-    -- The lifetime begins when both messages are due and the group is not parked.
     -- A skip never shortens the time. NULL is "never", and max() returns it if any argument is NULL.
-    expires=max(
-        max(due,NEW.due,iif(locked_by={PARKED},lock_expiry,0))+NEW.lifetime
-        ,iif({replaces} OR expires={OVERDUE},0,expires)
-    )
+    expires=max({merged_expiry},iif({replaces} OR expires={OVERDUE},0,expires)),
+    valid_until=iif({replaces},NULL,max({merged_expiry},valid_until))
+
+-- fragment: merged_expiry
+-- The lifetime begins when both messages are due and the group is not parked.
+max(due,NEW.due,iif(locked_by={PARKED},lock_expiry,0))+NEW.lifetime
 
 -- fragment: replaces
 NEW.if_waiting={REPLACE}

@@ -104,20 +104,21 @@ UPDATE {messages} SET
     started=CASE WHEN action={EXTEND} THEN started WHEN action={UNCLAIM} OR unused THEN started*(started<attempts) END,
     lock_expiry=iif(action IN ({PARK},{EXTEND}),{t}+seconds,0),
     due=CASE action WHEN {DEFER} THEN {t}+seconds ELSE due END,
-    attempts=attempts-(action={UNCLAIM} OR uncounted IS NOT NULL),  -- The claim has added 1.
+    attempts=attempts-(action={UNCLAIM} OR uncounted NOTNULL),  -- The claim has added 1.
+    {keep_expiry},
     expires=iif(uncounted,NULL,expires)  -- It was claimed in time, so it must not expire when attempts is 0 again.
 FROM (
     SELECT
-        j.value->>{settle.seq} AS message_seq,
-        j.value->>{settle.op} AS action,
+        value->>{settle.seq} AS message_seq,
+        value->>{settle.op} AS action,
         -- The argument is a list, or only the seconds. Then failure and uncounted are NULL.
-        ifnull(j.value->{settle.argument}->>{retry.seconds},j.value->>{settle.argument}) AS seconds,
-        j.value->{settle.argument}->>{retry.error} AS failure,
-        j.value->{settle.argument}->>{retry.turn} AS unused,
-        j.value->{settle.argument}->>{retry.uncounted} AS uncounted  -- 1 for count=False, else NULL. Never 0.
-    FROM json_each(:rows) j
-    WHERE j.value->>{settle.op}<>{DEAD} AND j.key NOT IN {lost_others}
-    ORDER BY j.key LIMIT 1000000  -- LIMIT materializes the list, so each message is looked up by its seq.
+        ifnull(value->{settle.argument}->>{retry.seconds},value->>{settle.argument}) AS seconds,
+        value->{settle.argument}->>{retry.error} AS failure,
+        value->{settle.argument}->>{retry.turn} AS unused,
+        value->{settle.argument}->>{retry.uncounted} AS uncounted  -- 1 for count=False, else NULL. Never 0.
+    FROM json_each(:rows)
+    WHERE value->>{settle.op}<>{DEAD} AND key NOT IN {lost_others}
+    ORDER BY key LIMIT 1000000  -- LIMIT materializes the list, so each message is looked up by its seq.
 ) settlement
 WHERE seq=message_seq
     -- The core takes this range from the rows. It only excludes a row if a hub's client has declared a wrong range.

@@ -326,7 +326,8 @@ class QueueSource(MessageSource):
         if isinstance(group, str):
             try:
                 publish = [self._dead_letter_message(group, message, reason, error)]
-                return self._transport.ack(message, publish=publish, with_statements=with_statements)
+                mark = self._api.mark_as_moved(message, "dead", group, reason[:MAX_REASON], error)
+                return self._transport.ack(message, publish=publish, with_statements=[*with_statements, mark])
             except Exception as refused:
                 # The payload is not JSON, or the headers are too long. The message must leave its group all the same.
                 log.warning(
