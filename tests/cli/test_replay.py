@@ -71,6 +71,61 @@ def test_a_time_that_the_history_shows_includes_its_messages(command):
     assert command("replay", "--prefix", "billing/", *period).out.startswith("Moved 2 messages")
 
 
+def serve(place, **subscriptions):
+    """Run a worker whose handlers give up each message."""
+    worker = rqfast.Worker(place.url, queue=place.name)
+    for name, options in subscriptions.items():
+        worker.subscriber(name=name, **options)(lambda event: rqfast.Dead("no address"))
+    worker.run(burst=True)
+
+
+@pytest.mark.parametrize(
+    ("options", "groups"),
+    [
+        ({"prefix": "billing/"}, ["billing/7", "billing/8"]),
+        ({"groups": ["search/7", "a", "b", "billing/", "billing/7"]}, ["billing/7", "search/7"]),
+        ({}, ["billing/7", "billing/8", "search/7"]),
+        ({"min_priority": 1}, []),
+    ],
+)
+def test_replay_takes_the_groups_of_a_subscription(command, place, options, groups):
+    serve(place, bill=options)
+    words = ["replay", "--since", hour(1), "--until", hour(25), "--yes", "--json", "--subscription"]
+    wrong = command(*words, "bil")
+    assert wrong.status == 2 and "Did you mean 'bill'?" in wrong.err
+    assert command(*words, "bill").ok.json[0]["replayed"] == 2 * len(groups)
+    assert groups_of(command("groups", "--json")) == groups
+
+
+def test_replay_warns_of_a_subscription_with_the_same_groups(command, place, folder):
+    serve(place, bill={"prefix": "billing/"}, large={"group": "billing/7"}, index={"prefix": "search/"})
+    words = ["replay", "--subscription", "bill", "--since", hour(1), "--until", hour(25), "--yes"]
+    errors = rqfast_command(folder, *words, *place.options).stderr
+    assert "'large' shares some of these groups" in errors and "'index'" not in errors
+
+
+def test_replay_counts_expired_messages(command, place):
+    with rqfast.connect(place.url, queue=place.name, clock=Clock(START.timestamp() + 25 * 3600)) as queue:
+        queue.publish_many([rqfast.Message("mail", 1, expires=60), ("mail", 2)])
+        queue.ack_many(queue.claim_run(limit=2))
+    words = ["replay", "mail", "--since", hour(1), "--until", hour(99)]
+    ran = command(*words, stdin=b"y\n", on_terminal=True)
+    assert "Replay 1 message of" in ran.err and "without 1 expired message?" in ran.err
+    assert "Moved 1 message" in ran.out and "Left out 1 expired message." in ran.out
+    assert command(*words).ok.lines == ["Nothing to replay. Left out 1 expired message."]
+    assert command(*words, "--json").ok.json == [{"replayed": 0, "expired": 1, "queue": place.name}]
+
+
+def test_find_and_history_show_where_a_dead_letter_went(command, place):
+    assert command("publish", "mail", "1", "--key", "code").ok
+    serve(place, mail={"group": "mail", "max_attempts": 1, "dead_letter": "failed"})
+    assert "no address" in command("find", "code").out
+    for words in (["find", "code"], ["history", "mail"]):
+        assert "dead, moved to failed" in command(*words).out
+        row = command(*words, "--json").ok.json[-1]
+        assert (row["state"], row["reason"], row["moved_to"]) == ("dead", "no address", "failed")
+
+
 @pytest.fixture
 def dev_server():
     with DevServer() as server:
@@ -114,6 +169,7 @@ def test_replay_warns_once_about_a_short_history_and_needs_one(command, place, f
         (["replay", "--since", "2h", "--until", "2027-01-01"], "--since must be a date and time"),
         (["replay", "--since", "2027-01-02", "--until", "2027-01-01"], "--since must be before --until"),
         (["replay", "a", "--prefix", "a", "--since", "2027-01-01", "--until", "2027-01-02"], "not both"),
+        (["replay", "a", "--subscription", "a", "--since", "2027-01-01", "--until", "2027-01-02"], "not both"),
         (["replay", "--prefix", "", "--since", "2027-01-01", "--until", "2027-01-02"], "--prefix is empty"),
         (["history", "--since", "1798011200"], "or an age such as 2h"),
         (["history", "--until", "99999999w"], "--until must be"),

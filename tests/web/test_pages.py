@@ -80,6 +80,19 @@ def test_a_handled_message_is_found_by_its_id(browse: Open, queue: rqfast.Transp
     assert "The history is off" not in page.get("/message?find=999").text
 
 
+def test_a_message_that_went_to_a_group_of_dead_letters_has_no_actions(
+    browse: Open, queue: rqfast.Transport[Any], url: str
+) -> None:
+    queue.keep_history(3600)
+    seq = queue.publish("new", 1)
+    worker = rqfast.Worker(url)
+    worker.subscriber(group="new", max_attempts=1, dead_letter="failed")(lambda event: rqfast.Dead("no address"))
+    worker.run(burst=True)
+    text = browse().get(f"/message?find={seq}").text
+    assert ">dead</span>" in text and "no address" in text and "/group?name=failed" in text
+    assert "Redrive" not in text and "Delete" not in text
+
+
 def test_a_message_shows_its_steps(browse: Open, queue: rqfast.Transport[Any]) -> None:
     queue.publish("new", 1, key="new")
     lease = next(lease for lease in queue.claim_many("shop-9", limit=9) if lease.group_id == "new")

@@ -12,18 +12,16 @@ from ..text import brief, escape_control_characters
 from .common.console import Column
 from .common.database import open_queue
 from .common.exit_codes import FAILED, InvalidUsage
-from .common.messages import print_messages
+from .common.messages import describe_state, print_messages
 from .common.options import Json, Limit, Payload, Queue, Url
 
 COLUMNS = (
     Column("id", lambda message: str(message.seq), right=True),
     Column("group", lambda message: message.group_id, narrow="fold"),
-    Column("state", lambda message: _state(message)),
+    Column("state", describe_state),
     Column("attempts", lambda message: str(message.attempts), right=True),
     Column("published (UTC)", lambda message: brief(message.published_at)),
-    Column(
-        "worker or error", lambda message: message.worker_id or headline(message.error or message.reason), narrow="cut"
-    ),
+    Column("worker or error", lambda message: _worker_or_error(message), narrow="cut"),
     Column("payload", lambda message: message.raw, narrow="fold"),
 )
 
@@ -52,13 +50,13 @@ def find(
     wanted = f"the id {seq}" if key is None else f"the key {escape_control_characters(key)}"
     reason = "or handled. The history is off." if is_off else "or handled before the history begins."
     empty = f"No message has {wanted}. It was never published, {reason}"
-    more = ("state", "worker_id", "reason", "claimed_at", "done_at", "limited_by", "sleeping", "traceback")
+    more = ("state", "worker_id", "reason", "claimed_at", "done_at", "limited_by", "sleeping", "traceback", "moved_to")
     print_messages(json, payload, messages, COLUMNS, more=more, empty=empty, limit=limit)
     if not messages:
         raise typer.Exit(FAILED)
 
 
-def _state(message: FoundMessage[Any]) -> str:
-    if message.sleeping:
-        return "sleeping"
-    return message.state if message.limited_by is None else f"{message.state} by the limit {message.limited_by}*"
+def _worker_or_error(message: FoundMessage[Any]) -> str:
+    if message.worker_id and message.state != "dead":
+        return message.worker_id
+    return headline(message.error or message.reason)

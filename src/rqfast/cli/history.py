@@ -13,7 +13,7 @@ from ..units import parse_duration
 from .common.console import Column, print_result
 from .common.database import name_of, open_queue
 from .common.exit_codes import InvalidUsage
-from .common.messages import print_messages
+from .common.messages import describe_state, print_messages
 from .common.options import GroupOrAll, Json, Limit, Payload, Prefix, Queue, Url, Yes
 from .common.text import confirm_or_exit
 from .common.times import FORMS, check_order, parse_time
@@ -21,7 +21,7 @@ from .common.times import FORMS, check_order, parse_time
 COLUMNS = (
     Column("id", lambda message: str(message.seq), right=True),
     Column("group", lambda message: message.group_id, narrow="fold"),
-    Column("state", lambda message: message.state),
+    Column("state", describe_state),
     Column("attempts", lambda message: str(message.attempts), right=True),
     Column("ended (UTC)", lambda message: brief(message.done_at)),
     Column(
@@ -76,7 +76,7 @@ def history(
         messages = OperatorApi(transport).history(group, prefix, start, end, limit)
         is_off = not messages and transport.stats().history_seconds is None
     empty = "The history is off. Turn it on with `rqfast history --keep 7d`." if is_off else "No handled messages."
-    more = ("state", "worker_id", "claimed_at", "done_at")
+    more = ("state", "worker_id", "claimed_at", "done_at", "reason", "moved_to")
     print_messages(json, payload, messages, COLUMNS, more=more, empty=empty, limit=limit)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from ...messages import StoredMessage
+from ...messages import FoundMessage, StoredMessage
 from .console import Column, print_list
 
 # Only shown if a message has some.
@@ -49,3 +49,12 @@ def fields(message: StoredMessage[Any], payload: bool) -> dict[str, Any]:
         for step in message.steps.values()
     }
     return values | {"raw": message.raw} if payload else values
+
+
+def describe_state(message: FoundMessage[Any]) -> str:
+    """Return the state of a message for a table."""
+    if message.moved_to is not None:
+        return f"{message.state}, moved to {message.moved_to}"
+    if message.sleeping:
+        return "sleeping"
+    return message.state if message.limited_by is None else f"{message.state} by the limit {message.limited_by}*"
