@@ -93,8 +93,11 @@ def test_an_upgrade_reaches_the_current_version_and_keeps_the_state_of_revision_
         f"SELECT group_id, asked FROM rqfast_{REVISED}_groups WHERE asked",
     ]
     if version >= Version(4, 5):
-        crashes = "trials" if version == Version(4, 5) else "messages WHERE crashes AND started"
-        reads += [f"SELECT * FROM rqfast_{UNFINISHED}_{table}" for table in ("imports", crashes, "followers", "ended")]
+        messages = f"rqfast_{UNFINISHED}_messages"
+        [(columns,)] = sql(file, f"SELECT group_concat(name) FROM pragma_table_info('{messages}')")
+        crashes = f"SELECT {columns} FROM {messages} WHERE crashes AND started"
+        reads += [f"SELECT * FROM rqfast_{UNFINISHED}_trials" if version == Version(4, 5) else crashes]
+        reads += [f"SELECT * FROM rqfast_{UNFINISHED}_{table}" for table in ("imports", "followers", "ended")]
     before = {read: sql(file, read) for read in reads if version >= Version(4, 1)}
     assert all(before.values()) and versions(file) == {version}
     assert call("schema", "upgrade", "--url", file).ok
