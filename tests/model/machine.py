@@ -168,7 +168,9 @@ class QueueMachine(RuleBasedStateMachine):
         calls, self.calls = self.calls, []
         self.told.append(f"# {then}: {calls}")
         self.world.wait(then.after)
-        self.world.request(then.client, calls, behind=then.behind, fate=then.fate, tidy=then.tidy)
+        # The queue's time must be above 0, which is the lock_expiry of a returned message.
+        behind = min(then.behind, self.world.now - 1)
+        self.world.request(then.client, calls, behind=behind, fate=then.fate, tidy=then.tidy)
         self.is_checked = False
 
     @rule(min_priority=min_priorities, ahead=pauses, only=st.sampled_from((EVERY, EVERY, *SOME)))
