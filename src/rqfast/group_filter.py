@@ -56,6 +56,11 @@ class GroupFilter:
             return "prefix", orjson.dumps([self.prefix, prefix_upper_bound(self.prefix)]).decode()
         return None
 
+    def ranges(self) -> list[tuple[str, str]]:
+        """Return the start and the end of each range of names that the filter selects."""
+        prefix = self.prefix or ""
+        return [name_range(name) for name in self.groups or ()] or [(prefix, prefix_upper_bound(prefix))]
+
     def includes(self, group: str) -> bool:
         """Return whether the filter selects this group."""
         if self.groups is not None:

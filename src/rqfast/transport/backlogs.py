@@ -11,7 +11,6 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from .paused_groups import name_ranges
 from .subscriptions import KnownSubscription, Selection, read_subscriptions
 from .sync import Transport
 
@@ -71,7 +70,7 @@ def _parts(selections: Sequence[Selection]) -> Iterator[_Part]:
     for _, selected, least in selections:
         if selected is None:
             return
-        for first, end in name_ranges(selected):
+        for first, end in selected.ranges():
             edges += (first, least, 1), (end, least, -1)
     open_ranges = Counter[int]()
     for (first, least, change), (end, _, _) in pairwise(sorted(edges)):

@@ -15,7 +15,7 @@ import orjson
 from ..backends.base import Query, QueueInfo, Rows
 from ..dispatch.claims.jobs import Job
 from ..errors import RqfastError
-from ..group_filter import GroupFilter, name_range, prefix_upper_bound
+from ..group_filter import GroupFilter, prefix_upper_bound
 from ..messages import FoundMessage
 from ..sql.paused_subscriptions import PAUSED, PAUSES
 from .subscriptions import KnownSubscription, known_subscriptions
@@ -95,7 +95,7 @@ def _parts(served: Iterable[_Served]) -> Iterator[_Part]:
     """Cut all names into ranges that the same subscriptions serve."""
     edges = [("", False, 0, 0), (prefix_upper_bound(""), False, 0, 0)]
     for selected, least, is_paused in served:
-        for first, end in name_ranges(selected):
+        for first, end in selected.ranges():
             edges += (first, is_paused, least, 1), (end, is_paused, least, -1)
     paused, active = Counter[int](), Counter[int]()
     for (first, is_paused, least, change), (end, *_) in pairwise(sorted(edges)):
@@ -103,12 +103,6 @@ def _parts(served: Iterable[_Served]) -> Iterator[_Part]:
         if first < end:
             below = min(+active, default=len(PRIORITIES))
             yield _Part(first, end, min([below, *+paused]), below)
-
-
-def name_ranges(selected: GroupFilter) -> list[tuple[str, str]]:
-    """Return the start and the end of each range of names that a filter selects."""
-    prefix = selected.prefix or ""
-    return [name_range(name) for name in selected.groups or ()] or [(prefix, prefix_upper_bound(prefix))]
 
 
 class PauseReader:

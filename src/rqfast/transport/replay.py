@@ -15,7 +15,7 @@ from .._core import AdminOperation, error_after_steps
 from ..backends.base import Query, Rows
 from ..dispatch.claims.time_of_day import TOLERANCE
 from ..errors import ConfigError, InvalidMessage, RqfastError
-from ..group_filter import GroupFilter, name_range, prefix_upper_bound
+from ..group_filter import GroupFilter
 from ..text import count, timestamp
 from .admin import AdminFactory, group_bounds, json_list
 
@@ -165,12 +165,8 @@ def _step_length(rows: list[Row]) -> int:
 
 def _ranges(filters: Iterable[GroupFilter]) -> list[tuple[str, str]]:
     """Return the ranges of names that the filters select, in order and without overlaps."""
-    ranges: list[tuple[str, str]] = []
-    for one in filters:
-        prefix = one.prefix or ""
-        ranges += map(name_range, one.groups) if one.groups else [(prefix, prefix_upper_bound(prefix))]
     merged: list[tuple[str, str]] = []
-    for first, end in sorted(ranges):
+    for first, end in sorted(bounds for one in filters for bounds in one.ranges()):
         if merged and first <= merged[-1][1]:
             merged[-1] = merged[-1][0], max(end, merged[-1][1])
         else:
