@@ -33,7 +33,7 @@ class RqfastError(Exception):
 
 
 class LeaseLost(RqfastError):
-    """A settlement was refused because the lease has ended. Nothing was changed.
+    """A settlement was refused because the lease has ended. Nothing was changed for its message.
 
     Another worker has claimed the message in the meantime, an operator released it, or it was already settled.
 
@@ -47,7 +47,8 @@ class LeaseLost(RqfastError):
         what = f"message {seq}" if table is None else f"row {seq!r} of table {table},"
         super().__init__(
             f"cannot {doing} {what} of group {group_id!r}: the lease was lost, because another worker claimed the "
-            "message, an operator released it, or it was already settled; nothing was changed, so discard this result"
+            "message, an operator released it, or it was already settled; nothing was changed for it, so discard "
+            "this result"
         )
         self.seq = seq
         self.group_id = group_id

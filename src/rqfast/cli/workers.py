@@ -46,6 +46,6 @@ def workers(url: Url = None, queue: Queue = None, json: Json = False) -> None:
     print_list(json, found, asdict, COLUMNS, empty="No worker serves this queue.", limit=len(found) + 1)
     if unserved.count:
         names = ", ".join(map(repr, unserved.examples)) + (", …" if unserved.count > len(unserved.examples) else "")
-        print_text(f"No live subscription matches {count(unserved.count, 'ready group')}: {names}")
+        print_text(f"No live subscription matches {count(unserved.count, f'{unserved.state} group')}: {names}")
     for line in pauses:
         print_text(line)

@@ -25,10 +25,15 @@ MAX_EXAMPLES = 5
 
 @dataclass(frozen=True, slots=True)
 class Unserved:
-    """The number of ready groups that no live subscription matches, and the names of the largest ones."""
+    """The number of ready groups that no live subscription matches, and the names of the largest ones.
+
+    Attributes:
+        state: "paused" if they will only be ready when the queue resumes.
+    """
 
     count: int = 0
     examples: Sequence[str] = ()
+    state: str = "ready"
 
 
 class Settings(NamedTuple):
@@ -144,7 +149,9 @@ class OperatorApi:
             return ["groups_unserved_in", now, json_list(names), json_list(prefixes), limit, json_list(ranges)]
 
         rows = self._rows_in_pause(read)
-        return Unserved(rows[0][1], [row[0] for row in rows]) if rows else Unserved()
+        if not rows:
+            return Unserved()
+        return Unserved(rows[0][1], [row[0] for row in rows], "paused" if self.settings().is_paused else "ready")
 
 
 def _pages(groups: Sequence[str]) -> Iterator[str]:
