@@ -8,7 +8,7 @@
 -- fragment: import_kept
 -- The same, but 400 days for the names that rqfast publish --resume makes up. The command stops without its position,
 -- and a monthly or yearly job must not.
-iif(length(name)=16 AND name NOT GLOB '*[^0-9a-f]*',34560000,{IMPORT_SECONDS})
+iif(length(name)<>16 OR name GLOB '*[^0-9a-f]*',{IMPORT_SECONDS},34560000)
 
 -- row: import
 name,
@@ -37,10 +37,10 @@ SELECT
 FROM (SELECT ? AS step)
 
 -- fragment: old_imports
-FROM {imports} p INDEXED BY {i_used} WHERE p.used_at<={x}-{IMPORT_SECONDS} AND p.used_at<={x}-{import_kept}
+FROM {imports} INDEXED BY {i_used} WHERE used_at<={x}-{IMPORT_SECONDS} AND used_at<={x}-{import_kept}
 
 -- fragment: delete_imports
-DELETE FROM {imports} WHERE name IN (SELECT p.name {old_imports({x})} ORDER BY p.used_at,p.name LIMIT 100)
+DELETE FROM {imports} WHERE name IN (SELECT name {old_imports({x})} ORDER BY used_at,name LIMIT 100)
 
 -- name: import_prune
 -- Each import adds at most one name, and deletes many old ones.

@@ -71,7 +71,7 @@ DELETE FROM {lane} WHERE lane IN (
 SELECT ifnull(
     (SELECT min(lane) FROM {lane} WHERE at<{day_ago})
     ,iif(
-        EXISTS({expired_ids({look_at})}) OR EXISTS(SELECT 1 {old_history}) OR EXISTS(SELECT 1 {old_imports({look_at})})
+        EXISTS({expired_ids({look_at})}) OR EXISTS(SELECT 1 {old_history}) OR EXISTS(SELECT 1 {old_imports(:now)})
             OR EXISTS(SELECT 1 {old_replayed(:now)})
         ,'',NULL
     )
