@@ -76,7 +76,7 @@ def replay(
     if call.expired:
         text = f"{text if total else 'Nothing to replay.'} Left out {count(call.expired, 'expired message')}."
     elif not total:
-        text = f"Nothing to replay. The history of {target} has no message left that was {period}.{hint}"
+        text = f"Nothing to replay. The history of {target} has no unreplayed message that was {period}.{hint}"
     print_result(json, {"replayed": call.moved, "queue": queue or "", "expired": call.expired}, text)
 
 

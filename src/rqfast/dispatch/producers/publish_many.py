@@ -232,8 +232,8 @@ class RowFeed:
 def another_import(name: str) -> RqfastError:
     """Return the error for an import whose position somebody else has changed."""
     return RqfastError(
-        f"another import with the name {name!r} is running, or the name was forgotten meanwhile; no row was published "
-        "twice. Run one import at a time"
+        f"another import with the name {name!r} is running, or the name was forgotten or a backup restored meanwhile; "
+        "no row was published twice. Run one import at a time"
     )
 
 
