@@ -60,5 +60,7 @@ def _try_lock(descriptor: int, path: Path) -> bool:
     except (BlockingIOError, PermissionError, FileNotFoundError):
         return False
     except OSError as error:
+        if not error.errno:
+            return False  # Wine sets no error number for a lock that is held.
         print_error(f"cannot lock {path} ({error.strerror}); make sure that only one import uses it at a time")
     return True
