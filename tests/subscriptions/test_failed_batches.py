@@ -17,8 +17,8 @@ from tests.support.place import run, until
 each_form = pytest.mark.parametrize("depth", [None, 500], ids=["batch", "batch and run"])
 RETRIES = [None, Retry(60), Retry(60, count=False), RetryAfter(60), RetryAfter(60, count=False)]
 each_outcome = pytest.mark.parametrize("outcome", [*RETRIES, Dead("no"), Drop(), Ack()], ids=str)
-# What the manual promises for one round of a batch.
-MAX_CALLS = 25
+# What the manual promises for one round of a batch, and what it takes without `on_error`.
+MAX_CALLS, USUAL_CALLS = 25, 20
 
 
 class Target:
@@ -173,7 +173,7 @@ def test_no_outcome_of_on_error_makes_many_calls_in_an_outage(depth, groups, out
     target = Target(is_down=True)
     with kit(target, batch=100, run=depth, backoff=60, on_error=lambda *_: outcome, **capped(8)) as test:
         publish(test, 100, groups)
-        assert len(target.take_sizes()) <= MAX_CALLS
+        assert len(target.calls[0]) == 100 and len(target.take_sizes()) <= MAX_CALLS
         for _ in range(3):
             test.advance(61)
             assert 0 < len(target.take_sizes()) <= MAX_CALLS
@@ -225,7 +225,9 @@ def test_a_target_that_is_down_gets_few_calls_and_then_a_full_batch(embedded_pla
         await fill(place, 500, 500)
         async with place.connect() as queue:
             for _ in range(4):
-                assert (await burst(place, target, **options)).retried == 500 and len(target.take_sizes()) <= MAX_CALLS
+                assert (await burst(place, target, **options)).retried == 500 and len(
+                    target.take_sizes()
+                ) <= USUAL_CALLS
                 assert len({one.until for one in await queue.groups(limit=500)}) == 1
                 await queue.release([f"g{n}" for n in range(500)])
         target.is_down = False
@@ -243,7 +245,9 @@ def test_a_database_that_refuses_everything_gets_few_calls(embedded_place):
         return insert(table, [-1])
 
     run(fill(embedded_place, 500, 500))
-    assert run(burst(embedded_place, store, batch=500, run=500, backoff=600)).retried == 500 and len(sizes) <= MAX_CALLS
+    assert (
+        run(burst(embedded_place, store, batch=500, run=500, backoff=600)).retried == 500 and len(sizes) <= USUAL_CALLS
+    )
 
 
 @each_form

@@ -24,8 +24,7 @@ def resume_target(transport: Transport[Any], group: str | None, target: str) -> 
     else:
         api = OperatorApi(transport)
         info = api.group(group)
-        was_paused = info is not None and info.state == "paused"
-        was_paused = was_paused and (bool(api.paused_among([group])) or api.settings().is_paused)
+        was_paused = info is not None and (bool(api.paused_among([group])) or api.settings().is_paused)
         notes = describe_pauses(transport, [info] if info else [], meant=group)
     transport.resume(group)
     if was_paused:

@@ -61,7 +61,7 @@ class BatchFailures:
                 shared[attempt] = await self._retry_in_place(one, error)
             outcomes[one] = shared[attempt]
         log.warning(
-            "%s: too many calls in a row have failed; the other %d groups of the batch wait, %s",
+            "%s: too many calls in a row have failed; returning the other %d groups of the batch, %s",
             self._subscription.name, len({one.group_id for one in heads}), outcomes[heads[0]].action,
         )  # fmt: skip
         return self._accept(outcomes, error)

@@ -36,28 +36,29 @@ class FailedGroups:
     A round has too few calls to try each group of a large batch. This lets the next round continue with the others.
 
     Attributes:
-        spent: for the messages that come again at once behind a moved one, the failed calls of their round, by seq.
+        spent: the failed calls of a round so far, by the seq of the message behind a `RetryAfter`. That message
+            comes again at once, so its next batch continues the count.
     """
 
     def __init__(self) -> None:
-        self._turns: OrderedDict[Hashable, int] = OrderedDict()
+        self._last_failures: OrderedDict[Hashable, int] = OrderedDict()
         self._counter = count(1)
         self.spent: dict[Hashable, int] = {}
 
-    def turn(self, delivery: Delivery) -> int:
-        """Return 0 if the group of a message has not failed. The later it has, the higher the number."""
-        return self._turns.get(_key(delivery), 0)
+    def last_failure(self, delivery: Delivery) -> int:
+        """Return the serial number of the last failure in a message's group, or 0 if there was none."""
+        return self._last_failures.get(_key(delivery), 0)
 
     def add(self, delivery: Delivery) -> None:
         self.remove(delivery)
-        self._turns[_key(delivery)] = next(self._counter)
-        if len(self._turns) > MAX_REMEMBERED:
-            self._turns.popitem(last=False)
+        self._last_failures[_key(delivery)] = next(self._counter)
+        if len(self._last_failures) > MAX_REMEMBERED:
+            self._last_failures.popitem(last=False)
         if len(self.spent) > MAX_REMEMBERED:
             self.spent.clear()  # Other workers have claimed these messages.
 
     def remove(self, delivery: Delivery) -> None:
-        self._turns.pop(_key(delivery), None)
+        self._last_failures.pop(_key(delivery), None)
 
 
 def _key(delivery: Delivery) -> Hashable:
@@ -109,10 +110,10 @@ class BatchParts:
 
     def split(self, part: list[Delivery]) -> None:
         """Set the groups that have failed before apart from the others, or else make two halves."""
-        failed = [one for one in part if self._failed.turn(one)]
+        failed = [one for one in part if self._failed.last_failure(one)]
         self._is_probing |= len(heads_of(failed)) > 1
         if 0 < len(failed) < len(part):
-            self.put([one for one in part if not self._failed.turn(one)], failed)
+            self.put([one for one in part if not self._failed.last_failure(one)], failed)
         else:
             self.put(part[: len(part) // 2], part[len(part) // 2 :])
 
@@ -120,7 +121,8 @@ class BatchParts:
         """Remove and return the next list. It may be empty."""
         if self._is_probing and (heads := heads_of(self._left())):
             # Chance decides between equals, because a worker that has just started knows of no failures.
-            probe, *behind = self._run_left(min(heads, key=lambda one: (self._failed.turn(one), random.random())))
+            head = min(heads, key=lambda one: (self._failed.last_failure(one), random.random()))
+            probe, *behind = self._run_left(head)
             run = {probe, *behind}
             self._parts = [rest for part in self._parts if (rest := [one for one in part if one not in run])]
             self.put([probe], behind)
