@@ -125,6 +125,8 @@ class QueueMachine(RuleBasedStateMachine):
         type(self).steps = []
         self.told: list[str] = []
         self.world = World(self.store, self.statements, None, self.told.append)
+        # A client's time must be above 0, which is the lock_expiry of a returned message.
+        self.world.wait(max(BEHIND))
         self.calls: list[Plan] = []
         self.is_checked = False
 
@@ -168,9 +170,7 @@ class QueueMachine(RuleBasedStateMachine):
         calls, self.calls = self.calls, []
         self.told.append(f"# {then}: {calls}")
         self.world.wait(then.after)
-        # The queue's time must be above 0, which is the lock_expiry of a returned message.
-        behind = min(then.behind, self.world.now - 1)
-        self.world.request(then.client, calls, behind=behind, fate=then.fate, tidy=then.tidy)
+        self.world.request(then.client, calls, behind=then.behind, fate=then.fate, tidy=then.tidy)
         self.is_checked = False
 
     @rule(min_priority=min_priorities, ahead=pauses, only=st.sampled_from((EVERY, EVERY, *SOME)))
@@ -247,6 +247,7 @@ class TwoQueuesMachine(QueueMachine):
         super().__init__()
         self.other = self.world
         self.world = World(self.store, self.named, "orders", self.told.append)
+        self.world.wait(max(BEHIND))
 
     @rule()
     def go_to_the_other_queue(self) -> None:
