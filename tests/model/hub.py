@@ -75,7 +75,7 @@ class Backend(RqliteBackend):
         nodes = ["http://one", "http://two"]
         super().__init__(TransportOptions(hub=hub), nodes, False, None, None, timeout, timeout)
         self.world = world
-        self._client._new_post = lambda *request: Post(self._post, *request)
+        self._client.new_post = lambda *request: Post(self._post, *request)
         self._client._endpoint = lambda post: None
         # When this process finds a leader again.
         self._leader_at = 0.0

@@ -12,8 +12,9 @@ from rqfast import RqfastError
 from rqfast._core import Batch, Program, Reply, Request
 from rqfast.backends.hub.connection import HubConnection
 from rqfast.backends.rqlite.backend import RqliteBackend
-from rqfast.backends.rqlite.lane import Lane
+from rqfast.backends.rqlite.exchange import Exchange
 from rqfast.backends.rqlite.replies import SendResult
+from rqfast.backends.rqlite.retry import RequestState
 from rqfast.hub import merger
 from rqfast.hub.connection import ClientConnection
 from rqfast.sql import Statements
@@ -54,7 +55,7 @@ def test_callers_get_what_was_applied(runs: float) -> None:
 # -- mistakes that the model must find ----------------------------------------------------------------------------
 
 run_together, answer = RqliteBackend.run_together, ClientConnection.answer
-send_through_hub, send_until_decided = Lane._send_through_hub, Lane._send_until_decided
+send_through_hub, send_until_decided = Exchange._send_through_hub, Exchange._send_until_decided
 
 
 async def run_one_twice(self: Any, requests: list[Request]) -> list[Reply]:
@@ -80,25 +81,24 @@ def ignore(result: Any, value: bool) -> None:
 
 
 async def send_anyway(self: Any, batch: Batch) -> Reply | None:
-    self.progress.abandoned = False
+    self._state = self._flight.state = RequestState()
     return await send_through_hub(self, batch)
 
 
 async def take_new_lane(self: Any, batch: Batch) -> Reply | None:
     reply = await send_through_hub(self, batch)
-    if reply is None and self.progress.unsure:
-        self.rotate()
-        await self._register()
+    if reply is None and self.may_be_applied:
+        await self._lane.register(self._until_abandoned())
     return reply
 
 
 async def reuse(self: Any, batch: Batch, program: Program) -> Reply | None:
-    return None if self.progress.abandoned else await send_until_decided(self, batch, program)
+    return None if self._state.is_withdrawn else await send_until_decided(self, batch, program)
 
 
 async def skip(self: Any, batch: Batch, program: Program) -> Reply | None:
-    if self.progress.abandoned:
-        self._record_number(self._number + 1)
+    if self._state.is_withdrawn:
+        self._lane.record(self._lane.number + 1)
     return await reuse(self, batch, program)
 
 
@@ -123,10 +123,10 @@ PATCHES: dict[str, tuple[Any, str, Any]] = {
     "a hub forgets that a copy is in flight": (ClientConnection, "answer", answer_certainly),
     "a hub trusts the refusal of one of two copies": (SendResult, "was_repeated", property(lambda _: False, ignore)),
     "a client forgets that a copy is in flight": (HubConnection, "stop_waiting", forget),
-    "a request is sent after its callers got an error": (Lane, "_send_through_hub", send_anyway),
-    "a new lane is taken after a failover": (Lane, "_send_through_hub", take_new_lane),
-    "a number is reused after a timeout": (Lane, "_send_until_decided", reuse),
-    "a number is skipped after a timeout": (Lane, "_send_until_decided", skip),
+    "a request is sent after its callers got an error": (Exchange, "_send_through_hub", send_anyway),
+    "a new lane is taken after a failover": (Exchange, "_send_through_hub", take_new_lane),
+    "a number is reused after a timeout": (Exchange, "_send_until_decided", reuse),
+    "a number is skipped after a timeout": (Exchange, "_send_until_decided", skip),
 }
 # What makes a mistake likely.
 BUSY: dict[str, Any] = {

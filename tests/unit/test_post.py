@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import asynccontextmanager, closing, suppress
-from functools import partial
 
 import pytest
 
@@ -43,9 +42,17 @@ async def served(reply, keeps, pause_at=0, resume=None):
         node = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         client = RqliteClient(Cluster([node], False), auth=None, ssl=None, lane_table="lane")
         client.open()
+
+        def send(quiet):
+            return client.attempt(client.new_post(node, EXECUTE, b"[]"), ["read"], quiet)
+
+        def start(on_written, behind):
+            post = client.new_post(node, EXECUTE, b"[]")
+            post.on_written, post.behind = on_written, behind
+            return client.start_attempt(post, ["read"])
+
+        send.start = start
         try:
-            send = partial(client.attempt, node, EXECUTE, b"[]", ["read"])
-            send.start = partial(client.start_attempt, *send.args)
             yield send, requests
         finally:
             await client.close()

@@ -1,56 +1,56 @@
-"""The next step of a numbered request. The function is pure, so each case is one line."""
+"""The state of a numbered request. It does no I/O, so each case is one line."""
+
+import itertools
 
 import pytest
 
-from rqfast.backends.rqlite.replies import ReplyKind, SendResult
-from rqfast.backends.rqlite.retry import LONGEST_PAUSE, Action, RequestState, next_step
+from rqfast.backends.rqlite.retry import RULES, Action, Event, RequestState
+
+
+def play(events):
+    state = RequestState()
+    return state, [state.on(Event[name]) for name in events.split()][-1]
 
 
 @pytest.mark.parametrize(
-    ("progress", "kind", "step"),
+    ("events", "action", "may_be_applied"),
     [
-        (RequestState(), ReplyKind.APPLIED, Action.DONE),
-        (RequestState(open=1), ReplyKind.APPLIED, Action.DONE),
-        (RequestState(), ReplyKind.NUMBER_REFUSED, Action.READ_AGAIN),
-        (RequestState(abandoned=True), ReplyKind.NUMBER_REFUSED, Action.READ_AGAIN),
-        (RequestState(), ReplyKind.FATAL, Action.RAISE),
-        (RequestState(), ReplyKind.NOT_APPLIED, Action.SEND),
-        (RequestState(open=1), ReplyKind.NOT_APPLIED, Action.WAIT),
-        (RequestState(), ReplyKind.UNKNOWN, Action.SEND),
-        (RequestState(open=1), ReplyKind.UNKNOWN, Action.WAIT),
-        # No caller waits. Drop the number if it is certainly unused. Otherwise send again to use it up.
-        (RequestState(abandoned=True), ReplyKind.NOT_APPLIED, Action.GIVE_UP),
-        (RequestState(abandoned=True, unsure=True), ReplyKind.NOT_APPLIED, Action.SEND),
-        (RequestState(abandoned=True), ReplyKind.UNKNOWN, Action.SEND),
+        ("OPENED", Action.WAIT, True),
+        ("ANSWERED", Action.TAKE_ROWS, True),
+        ("OPENED ANSWERED", Action.TAKE_ROWS, True),
+        ("NUMBER_USED", Action.READ_RESULTS, True),
+        ("ABANDONED NUMBER_USED", Action.READ_RESULTS, True),
+        ("FAILED", Action.EXPLAIN, False),
+        ("OPENED CLOSED TURNED_AWAY", Action.SEND, False),
+        ("OPENED TURNED_AWAY", Action.WAIT, True),
+        ("NO_RESULT", Action.SEND, True),
+        ("NO_RESULT TURNED_AWAY", Action.SEND, True),
+        ("OPENED NO_RESULT", Action.WAIT, True),
+        ("OPENED TOO_LARGE", Action.SEND, True),
+        ("EARLY", Action.SEND, True),
+        ("EARLY TABLES_MISSING", Action.SEND, False),
+        ("NO_RESULT EARLY TABLES_MISSING", Action.SEND, True),
+        # A withdrawn request ends if its number is certainly unused. Otherwise an empty one must take it.
+        ("ABANDONED TURNED_AWAY", Action.GIVE_UP, False),
+        ("NO_RESULT ABANDONED TURNED_AWAY", Action.SEND, True),
+        ("ABANDONED NO_RESULT", Action.SEND, True),
+        ("FAILED ROLLED_BACK", Action.GIVE_UP, False),
+        ("HUB_UNSURE FAILED ROLLED_BACK", Action.SEND, True),
+        ("FAILED FOLLOWED_ROLLBACK ROLLED_BACK", Action.SEND, True),
     ],
 )
-def test_next_step(progress: RequestState, kind: ReplyKind, step: Action) -> None:
-    assert next_step(progress, SendResult(kind)) is step
+def test_the_next_action(events, action, may_be_applied):
+    state, last = play(events)
+    assert (last, state.may_be_applied) == (action, may_be_applied)
 
 
-def test_unknown_once_is_unsure_until_the_number_is_settled() -> None:
-    progress = RequestState()
-    next_step(progress, SendResult(ReplyKind.UNKNOWN))
-    next_step(progress, SendResult(ReplyKind.NOT_APPLIED))
-    assert progress.ambiguous
+def test_each_event_has_a_rule():
+    assert set(RULES) == set(Event)
 
 
-def test_an_open_copy_is_ambiguous_and_a_refused_connection_is_not() -> None:
-    progress = RequestState(open=1)
-    assert progress.ambiguous
-    progress.open = 0
-    next_step(progress, SendResult(ReplyKind.NOT_APPLIED))
-    assert not progress.ambiguous
-
-
-def test_a_refused_number_counts_as_applied_while_its_results_are_read() -> None:
-    progress = RequestState()
-    next_step(progress, SendResult(ReplyKind.NUMBER_REFUSED))
-    assert progress.ambiguous
-
-
-def test_pauses_grow_to_a_bound() -> None:
-    progress = RequestState()
-    pauses = [progress.next_pause() for _ in range(20)]
-    assert pauses == sorted(pauses)
-    assert pauses[-1] == LONGEST_PAUSE
+def test_no_event_takes_back_a_doubt_an_outcome_or_a_withdrawal():
+    for later in map(" ".join, itertools.product(Event.__members__, repeat=2)):
+        assert play(f"NO_RESULT {later}")[0].may_be_applied or "GIVEN_UP" in later
+        assert play(f"RESULTS {later}")[0].is_applied
+        assert not play(f"GIVEN_UP {later}")[0].may_be_applied
+        assert play(f"ABANDONED {later}")[0].is_withdrawn

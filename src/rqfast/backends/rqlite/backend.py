@@ -20,6 +20,7 @@ from ..hub.client import HubClient
 from ..upkeep import Upkeep
 from .cluster import Cluster
 from .connector import wait_for_address
+from .exchange import Exchange
 from .http import EXECUTE, READ_SNAPSHOT, READ_WEAK, RqliteClient, deadline_in
 from .lane import Lane
 from .lane_reads import read_lane_numbers
@@ -78,26 +79,16 @@ class RqliteBackend(Backend):
         self.hub: HubClient = HubClient(chosen_hub(options), options.queue, self.statements)
         self._window = Window()
         self.lanes: Sequence[Lane] = [
-            Lane(
-                self._client,
-                self.statements,
-                self._texts,
-                self._clock,
-                self.hub,
-                options.dedup_window,
-                self._size,
-                self._window,
-            )
+            Lane(self._client, self.statements, self._texts, self._clock, options.dedup_window)
             for _ in range(MAX_IN_FLIGHT)
         ]
 
     def pause(self) -> float:
         return self._window.pause(time.monotonic())
 
-    def begin(self, batch: Batch, on_sent: Callable[[], None]) -> Lane:
+    def begin(self, batch: Batch, on_sent: Callable[[], None]) -> Exchange:
         lane = next(lane for lane in self.lanes if lane.is_free)
-        lane.begin(batch, on_sent)
-        return lane
+        return Exchange(batch, lane, self._window, self._size, self.hub, on_sent)
 
     @property
     def max_request_size(self) -> int:
@@ -139,7 +130,7 @@ class RqliteBackend(Backend):
         await self._setup(self._open_timeout).run([lane.name for lane in self.lanes], is_open=self._was_opened)
         self._was_opened = True
         for lane in self.lanes:
-            lane.registered()
+            lane.record(0)
         self._window.link.trip = self._client.write_seconds
         await self.hub.open(self.database_id)
 

@@ -18,12 +18,11 @@ from ..base import Rows
 from .aiohttp_check import check_aiohttp
 from .cluster import Cluster
 from .connector import Connector
-from .copies import FIRST_PATIENCE, TOO_SLOW, Copies, Patience, Repeatable
 from .identity import NAME, Identity
 from .leader import LeaderFinder
 from .post import Endpoint, Post, check_encoding, http_reply
+from .repeatable import FIRST_PATIENCE, TOO_SLOW, Patience, Repeatable
 from .replies import HttpReply, ReplyKind, SendResult, classify_exception, classify_reply, too_large
-from .retry import BYTES_A_SECOND, FIRST_PAUSE, LONGEST_PAUSE, PAUSE_SHARE
 from .timeouts import SharedTimeouts
 
 R = TypeVar("R")
@@ -40,8 +39,12 @@ READ_STRONG = "/db/query?level=strong"
 REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=2.0)
 # For the check whether the leader's address is usable.
 QUESTION_TIMEOUT = aiohttp.ClientTimeout(total=0.75, connect=0.5)
-# Seconds without a reply before the client looks for another leader.
-SILENCE_TIMEOUT = 0.5
+# What a node is expected to read and apply.
+BYTES_A_SECOND = 4 << 20
+# Seconds between a failed attempt and the next one. The time doubles with each.
+FIRST_PAUSE, LONGEST_PAUSE = 0.02, 0.5
+# A pause lasts for at most this share of `timeout`. Otherwise, a call could time out in it after the outage has ended.
+PAUSE_SHARE = 0.2
 MAX_ENDPOINTS = 256
 
 
@@ -86,7 +89,7 @@ class RqliteClient:
         self._connector: Connector | None = None
         self._endpoints: dict[tuple[str, str], Endpoint] = {}
         self._timeouts = SharedTimeouts()
-        self._patience = Patience()
+        self.patience = Patience()
         # How long the last write of `send_until_answered` took, in seconds. It is the first measure of the round trip.
         self.write_seconds: float = 0.0
         self.identity = Identity(self)
@@ -126,7 +129,7 @@ class RqliteClient:
         if self._session is not None:
             await self._session.close()
 
-    def _new_post(self, node: str, path: str, body: bytes, timeout: aiohttp.ClientTimeout = REQUEST_TIMEOUT) -> Post:
+    def new_post(self, node: str, path: str, body: bytes, timeout: aiohttp.ClientTimeout = REQUEST_TIMEOUT) -> Post:
         return Post(node, path if self.cluster.forwards else path + "&redirect", body, timeout)
 
     def _endpoint(self, post: Post) -> Endpoint:
@@ -139,7 +142,7 @@ class RqliteClient:
 
     async def post(self, node: str, path: str, body: bytes) -> HttpReply:
         """Send one request to one node. Raises aiohttp's errors."""
-        with closing(self._new_post(node, path, body)) as post:
+        with closing(self.new_post(node, path, body)) as post:
             return await post.reply(self._endpoint(post))
 
     async def get(self, node: str, path: str) -> HttpReply:
@@ -149,46 +152,23 @@ class RqliteClient:
             check_encoding(reply.headers)
             return http_reply(node, reply.status, reply.headers, await reply.read())
 
-    def start_attempt(
-        self,
-        node: str,
-        path: str,
-        body: bytes,
-        names: list[str],
-        on_written: Callable[[Post], None] | None = None,
-        behind: Post | None = None,
-    ) -> asyncio.Task[SendResult]:
-        """Send one request to one node, in a task that returns its outcome. See `Post` for the last two arguments."""
-        post = self._new_post(node, path, body)
-        post.on_written, post.behind = on_written, behind
-        return self._in_task(post, names)
-
-    async def attempt(
-        self,
-        node: str,
-        path: str,
-        body: bytes,
-        names: list[str],
-        quiet: float = SILENCE_TIMEOUT,
-        on_written: Callable[[Post], None] | None = None,
-    ) -> SendResult | asyncio.Task[SendResult]:
+    async def attempt(self, post: Post, names: list[str], quiet: float) -> SendResult | asyncio.Task[SendResult]:
         """Send one request to one node and return its outcome. After `quiet` seconds, return a task for it."""
-        post = self._new_post(node, path, body)
-        post.on_written = on_written
         task, timeout = None, asyncio.Timeout(None)
         try:
             async with timeout:
                 self._timeouts.add(timeout, quiet)
                 return await self._outcome(post, names)
         except TimeoutError:
-            task = self._in_task(post, names)
+            task = self.start_attempt(post, names)
             return task
         finally:
             self._timeouts.discard(timeout)
             if task is None:
                 post.close()
 
-    def _in_task(self, post: Post, names: list[str]) -> asyncio.Task[SendResult]:
+    def start_attempt(self, post: Post, names: list[str]) -> asyncio.Task[SendResult]:
+        """Send one request to one node, in a task that returns its outcome."""
         task = asyncio.create_task(self._outcome(post, names), name="rqfast: request")
         task.add_done_callback(lambda _: post.close())
         return task
@@ -201,7 +181,7 @@ class RqliteClient:
 
     async def _ping(self, node: str, path: str, timeout: aiohttp.ClientTimeout) -> SendResult:
         try:
-            with closing(self._new_post(node, path, b'["SELECT 1"]', timeout)) as post:
+            with closing(self.new_post(node, path, b'["SELECT 1"]', timeout)) as post:
                 async with asyncio.timeout(timeout.total):
                     return await self._classified(post, [])
         except TimeoutError as error:
@@ -247,7 +227,7 @@ class RqliteClient:
     async def send_for_hub(self, node: str, path: str, body: bytes, names: list[str]) -> SendResult:
         """Send a numbered request. If no reply comes, also send it to a new leader, and return after some seconds."""
         deadline = deadline_in(2 * FIRST_PATIENCE + len(body) / BYTES_A_SECOND)
-        return await self._send_and_wait(node, Repeatable(path, body, names, deadline, again_after=math.inf))
+        return await Repeatable(self, path, body, names, deadline, again_after=math.inf).send(node)
 
     # -- requests that may be sent twice ------------------------------------------------------------------
 
@@ -277,9 +257,8 @@ class RqliteClient:
         while True:
             node = await self.leaders.current()
             if node is not None:
-                again_after = self._patience.again_after(deadline() - loop.time(), may_be_slow)
-                request = Repeatable(path, body, names, deadline, again_after, may_be_slow)
-                result = await self._send_and_wait(node, request)
+                again_after = self.patience.again_after(deadline() - loop.time(), may_be_slow)
+                result = await Repeatable(self, path, body, names, deadline, again_after, may_be_slow).send(node)
                 if result.kind is ReplyKind.APPLIED:
                     try:
                         return _parse(result.rows, names, path, reads)
@@ -297,32 +276,12 @@ class RqliteClient:
             if loop.time() >= deadline():
                 raise self.leaders.unavailable(text)
             if not (node is not None and result.leader and self.cluster.leader):
-                await self.back_off(pause)
-                pause = min(pause * 2, LONGEST_PAUSE)
+                pause = await self.back_off(pause)
 
-    async def back_off(self, pause: float) -> None:
-        """Sleep before the next attempt. A short `timeout` shortens the pause."""
+    async def back_off(self, pause: float) -> float:
+        """Sleep before the next attempt, and return the next pause. A short `timeout` shortens the sleep."""
         await asyncio.sleep(min(pause, self._longest_pause))
-
-    async def _send_and_wait(self, node: str, request: Repeatable) -> SendResult:
-        """Send to one node. If it is silent, send more copies. Each stays open, because the node may only be slow."""
-        loop = asyncio.get_running_loop()
-        since = loop.time()
-        quiet = min(SILENCE_TIMEOUT, max(0.05, request.deadline() - since))
-        first = await self.attempt(node, request.path, request.body, request.names, quiet)
-        if request.path == EXECUTE:
-            self.write_seconds = loop.time() - since
-        if isinstance(first, SendResult):
-            self._patience.answered(request, loop.time() - since)
-            return first
-        copies = Copies(self, request, {first: node}, since)
-        try:
-            result = await copies.first_reply()
-            if first.done() and result.kind is ReplyKind.APPLIED:
-                self._patience.answered(request, loop.time() - since)
-            return result
-        finally:
-            await copies.close()
+        return min(2 * pause, LONGEST_PAUSE)
 
     async def is_answering(self, node: str) -> bool:
         """Return whether a node answers a trivial read at once."""

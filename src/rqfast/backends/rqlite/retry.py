@@ -1,103 +1,190 @@
-"""Decides what to do next with a numbered request, from its last result and its open copies.
+"""The state of a numbered request, and the table of events that change it. It does no I/O, and reads no clock.
 
 A request is sent to the current leader until it is applied, or refused because its number was used. The refusal means
 that it was applied before. A read does not prove that a request was not applied, with one exception: if the lane's row
 is gone, no copy was applied or ever will be.
+
+To *withdraw* a request that may still be applied, the client sends an empty one that skips its number.
 """
 
 from __future__ import annotations
 
-import enum
-import math
-from dataclasses import dataclass
+from collections.abc import Mapping
+from enum import IntEnum, auto
+from typing import NamedTuple
 
 from .replies import ReplyKind, SendResult
 
-FIRST_PATIENCE, LONGEST_PATIENCE = 2.0, 8.0
-BYTES_A_SECOND = 4 << 20
-MAX_COPIES = 4
-FIRST_PAUSE, LONGEST_PAUSE = 0.02, 0.5
-# A pause lasts for at most this share of `timeout`. Otherwise, a call could time out in it after the outage has ended.
-PAUSE_SHARE = 0.2
+
+class Known(IntEnum):
+    """What the copies that have ended say about a request. The last two values are final."""
+
+    NOT_YET = auto()
+    # The database refused a copy for a reason that may pass. If the network has doubled it, the double may succeed.
+    REFUSED = auto()
+    PERHAPS = auto()
+    APPLIED = auto()
+    NEVER = auto()
 
 
-class Action(enum.Enum):
-    """What the lane does next."""
+class Event(IntEnum):
+    """Something that happens to a request. `RULES` explains each one."""
 
-    DONE = "take the rows"
-    READ_AGAIN = "read the results again"
-    SEND = "send again"
-    WAIT = "wait for the copies that are open"
-    RAISE = "raise the error"
-    GIVE_UP = "the number was never used"
+    OPENED = auto()
+    CLOSED = auto()
+    ANSWERED = auto()
+    NUMBER_USED = auto()
+    EARLY = auto()
+    TURNED_AWAY = auto()
+    NO_RESULT = auto()
+    TOO_LARGE = auto()
+    FAILED = auto()
+    FAILED_IN_PART = auto()
+    HUB_UNSURE = auto()
+    HELD_UP = auto()
+    SILENCE = auto()
+    SLOW = auto()
+    ABANDONED = auto()
+    ROWS_MISSING = auto()
+    TABLES_MISSING = auto()
+    FOLLOWED_ROLLBACK = auto()
+    ROLLED_BACK = auto()
+    RESULTS = auto()
+    GIVEN_UP = auto()
 
 
-@dataclass(slots=True)
+class Action(IntEnum):
+    """What an exchange does next."""
+
+    WAIT = auto()
+    SEND = auto()
+    TAKE_ROWS = auto()
+    READ_RESULTS = auto()
+    EXPLAIN = auto()
+    GIVE_UP = auto()
+
+
+class Course(IntEnum):
+    """How a request is going. It only gets worse."""
+
+    SMOOTH = auto()
+    # Nothing new follows it, and its duration says nothing about the link.
+    TROUBLED = auto()
+    # Its further copies are empty.
+    WITHDRAWN = auto()
+
+
+class Rule(NamedTuple):
+    """The effects of an event. Without an `action`, the request waits for its open copies, or is sent again."""
+
+    known: Mapping[Known, Known]
+    course: Course = Course.SMOOTH
+    action: Action | None = None
+    copies: int = 0
+
+
+_UNDECIDED = Known.NOT_YET, Known.REFUSED, Known.PERHAPS
+_SAME: Mapping[Known, Known] = {}
+_REFUSED = {Known.NOT_YET: Known.REFUSED}
+_PERHAPS = dict.fromkeys(_UNDECIDED, Known.PERHAPS)
+
+RULES: Mapping[Event, Rule] = {
+    # A copy is on its way to a node or a hub. When it is closed, one of the next events gives its result.
+    Event.OPENED: Rule(_SAME, copies=1),
+    Event.CLOSED: Rule(_SAME, copies=-1),
+    # A copy was applied. Its rows say whether it was the request or an empty one.
+    Event.ANSWERED: Rule(_PERHAPS, action=Action.TAKE_ROWS),
+    Event.NUMBER_USED: Rule(_PERHAPS, Course.TROUBLED, Action.READ_RESULTS),
+    # A copy arrived before the request that it follows.
+    Event.EARLY: Rule(_REFUSED),
+    # A copy did not reach the leader's log.
+    Event.TURNED_AWAY: Rule(_SAME, Course.TROUBLED),
+    # A reply is lost or garbled, or does not say what happened.
+    Event.NO_RESULT: Rule(_PERHAPS, Course.TROUBLED),
+    # A proxy answered 413, perhaps after it had passed the copy on.
+    Event.TOO_LARGE: Rule(_PERHAPS, Course.WITHDRAWN, Action.SEND),
+    # A copy got an error that no retry can fix. An old server may have committed the other statements.
+    Event.FAILED: Rule(_SAME, Course.TROUBLED, Action.EXPLAIN),
+    Event.FAILED_IN_PART: Rule(_SAME, Course.TROUBLED, Action.EXPLAIN),
+    # A hub has returned the request, but the hub's own copy may still be applied.
+    Event.HUB_UNSURE: Rule(_PERHAPS),
+    # A copy has failed behind other requests. Its result waits until these have ended.
+    Event.HELD_UP: Rule(_SAME, Course.TROUBLED),
+    # The open copies are silent, so another one follows.
+    Event.SILENCE: Rule(_SAME, Course.TROUBLED, Action.SEND),
+    # A large request needs another copy after a long time. That would only make a slow link slower.
+    Event.SLOW: Rule(_SAME, Course.WITHDRAWN),
+    # No caller waits any more.
+    Event.ABANDONED: Rule(_SAME, Course.WITHDRAWN),
+    # The reply to an applied copy lacks its results.
+    Event.ROWS_MISSING: Rule(_PERHAPS, Course.TROUBLED, Action.READ_RESULTS),
+    # A double of a copy that came too early would miss the same table.
+    Event.TABLES_MISSING: Rule({Known.REFUSED: Known.NOT_YET}),
+    # If a double of a rolled back copy succeeded, so would the requests behind it, whose calls are sent again.
+    Event.FOLLOWED_ROLLBACK: Rule(_REFUSED),
+    # The reason for a rollback is known. It may pass, so no copy may be left when the callers get it.
+    Event.ROLLED_BACK: Rule(_SAME, Course.WITHDRAWN),
+    Event.RESULTS: Rule(dict.fromkeys(_UNDECIDED, Known.APPLIED)),
+    # No copy is left, an empty one has taken the number, or the request that it follows was given up.
+    Event.GIVEN_UP: Rule(dict.fromkeys(_UNDECIDED, Known.NEVER)),
+}
+
+_EVENTS = {
+    ReplyKind.APPLIED: Event.ANSWERED,
+    ReplyKind.NUMBER_REFUSED: Event.NUMBER_USED,
+    ReplyKind.EARLY: Event.EARLY,
+    ReplyKind.NOT_APPLIED: Event.TURNED_AWAY,
+    ReplyKind.UNKNOWN: Event.NO_RESULT,
+    ReplyKind.FATAL: Event.FAILED,
+}
+
+
+def event_of(result: SendResult) -> Event:
+    """Return the event for the result of a copy."""
+    if result.is_too_large:
+        return Event.TOO_LARGE
+    return Event.FAILED_IN_PART if result.is_partial else _EVENTS[result.kind]
+
+
 class RequestState:
-    """The state of a numbered request.
+    """The state of one request. Only `on` changes it."""
 
-    `open` copies wait for a reply. It is `unsure` if a copy that is no longer open may have been applied, and
-    `abandoned` if no caller waits. If a guard refused one copy but another may still succeed, an empty request
-    `must_use_up_number`. That also ends a request that `is_too_large`, or a large one that has no reply at `slow_at`.
-    """
+    __slots__ = ("_course", "_events", "_known", "_open")
 
-    open: int = 0
-    unsure: bool = False
-    # A copy was refused for a reason that may pass. The network can have doubled it.
-    was_refused: bool = False
-    abandoned: bool = False
-    must_use_up_number: bool = False
-    pause: float = FIRST_PAUSE
-    text: str = ""
-    patience: float = FIRST_PATIENCE
-    again_at: float = -math.inf
-    slow_at: float = math.inf
-    is_too_large: bool = False
+    def __init__(self) -> None:
+        self._known, self._course, self._open = Known.NOT_YET, Course.SMOOTH, 0
+        self._events: set[Event] = set()
+
+    def on(self, event: Event) -> Action:
+        """Apply the rule of an event, and return what to do next."""
+        known, course, action, copies = RULES[event]
+        self._events.add(event)
+        self._known = known.get(self._known, self._known)
+        self._course = max(self._course, course)
+        self._open += copies
+        return action or (Action.WAIT if self._open else Action.GIVE_UP if self.needs_no_copy else Action.SEND)
+
+    def has_seen(self, event: Event) -> bool:
+        return event in self._events
 
     @property
-    def ambiguous(self) -> bool:
-        """True if the request may have been applied, or may still be by an open copy."""
-        return self.unsure or self.was_refused or self.open > 0
+    def is_applied(self) -> bool:
+        return self._known is Known.APPLIED
 
-    def sent(self, now: float, size: int) -> None:
-        """Note that a copy of `size` bytes was sent. Each further copy to a silent node waits longer."""
-        self.open += 1
-        self.expect_reply(now, size)
+    @property
+    def may_be_applied(self) -> bool:
+        """Whether the request may have been applied, or may still be. If not, `Unavailable` is true."""
+        return self._open > 0 if self._known is Known.NOT_YET else self._known is not Known.NEVER
 
-    def expect_reply(self, now: float, size: int) -> None:
-        """Wait from now on for the reply to a copy."""
-        # A large request takes the server longer, and a second copy doubles that.
-        self.again_at = now + self.patience + size / BYTES_A_SECOND
-        if not self.must_use_up_number:
-            self.again_at = min(self.again_at, max(now, self.slow_at))
-        self.patience = min(self.patience * 2, LONGEST_PATIENCE)
+    @property
+    def is_troubled(self) -> bool:
+        return self._course is not Course.SMOOTH
 
-    def next_pause(self) -> float:
-        """Return the delay before the next copy, longer each time."""
-        pause, self.pause = self.pause, min(self.pause * 2, LONGEST_PAUSE)
-        return pause
+    @property
+    def is_withdrawn(self) -> bool:
+        return self._course is Course.WITHDRAWN
 
-
-def next_step(progress: RequestState, result: SendResult) -> Action:
-    """Update `progress` with the result of one copy, which is no longer open, and return what to do next."""
-    if result.kind is ReplyKind.APPLIED:
-        return Action.DONE
-    if result.kind is ReplyKind.NUMBER_REFUSED:
-        progress.unsure = True
-        return Action.READ_AGAIN
-    if result.kind is ReplyKind.FATAL:
-        return Action.RAISE
-    if result.kind is ReplyKind.EARLY:
-        progress.was_refused = True
-    else:
-        progress.text = result.text
-    if result.kind is ReplyKind.UNKNOWN:
-        progress.unsure = True
-    if result.is_too_large:
-        progress.is_too_large = progress.must_use_up_number = True
-        return Action.SEND
-    if progress.open:
-        return Action.WAIT
-    if progress.abandoned and not progress.ambiguous:
-        return Action.GIVE_UP
-    return Action.SEND
+    @property
+    def needs_no_copy(self) -> bool:
+        """Whether it is withdrawn, and no empty request has to take its number."""
+        return (self.has_seen(Event.ABANDONED) or self.has_seen(Event.ROLLED_BACK)) and not self.may_be_applied

@@ -6,24 +6,16 @@ is repeated after trouble, given up, or reported to its callers. docs/design.md 
 
 from __future__ import annotations
 
-import enum
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
 from .link import LARGE, Link
+from .retry import Event, RequestState
 
 # Nothing more is sent behind a request that is late by this many seconds. In an outage, calls are better off unsent.
 MAX_LATENESS = 0.5
-
-
-class Fate(enum.Enum):
-    """How a request has ended."""
-
-    APPLIED = "applied"
-    NOT_APPLIED = "not applied, and never will be"
-    UNKNOWN = "unknown"
 
 
 @dataclass(eq=False, slots=True)
@@ -40,12 +32,9 @@ class Flight:
         sent_at: when its last copy was written. Infinity if there is none that others can follow.
         first_at: when it became the oldest request.
         post: its last copy, for the request that uses the same connection.
-        is_piped: that copy was written behind another request.
-        was_early: a copy has arrived before `after` was applied.
-        was_silent: it was sent again because no reply came.
-        is_troubled: a copy has failed in another way, or its callers have left.
     """
 
+    state: RequestState
     wake: Callable[[], None]
     is_aside: bool = False
     is_costly: bool = False
@@ -57,11 +46,11 @@ class Flight:
     sent_at: float = math.inf
     first_at: float = math.inf
     post: Any = None
-    is_piped: bool = False
-    was_early: bool = False
-    was_silent: bool = False
-    is_troubled: bool = False
-    fate: Fate = Fate.NOT_APPLIED
+
+    @property
+    def is_piped(self) -> bool:
+        """Whether `post` was written behind another request."""
+        return self.post is not None and self.post.is_piped
 
     @property
     def began_at(self) -> float:
@@ -102,7 +91,7 @@ class Window:
             return 0.0
         times, bodies = [one.sent_at for one in earlier], [one.body for one in earlier]
         # A copy that left before that of an earlier request will be refused, and so would all behind it.
-        if self._is_broken or times != sorted(times) or any(one.is_troubled for one in earlier):
+        if self._is_broken or times != sorted(times) or any(one.state.is_troubled for one in earlier):
             return math.inf
         if now - earlier[0].first_at > 2 * self.link.trip + MAX_LATENESS or not self.link.has_room(bodies):
             return math.inf
@@ -123,32 +112,31 @@ class Window:
         shares = self.link.shares_connection([one.body for one in earlier], flight.body, now - earlier[0].began_at)
         return earlier[-1].post if shares else None
 
-    def on_sent(self, flight: Flight, now: float) -> None:
-        flight.sent_at = now
+    def on_sent(self, flight: Flight, post: Any, now: float) -> None:
+        flight.post, flight.sent_at = post, now
         for later in self._flights[1:]:
             later.wake()
 
     def on_early(self, flight: Flight) -> None:
         after = flight.after
-        if flight.is_piped and after is not None and after.fate is Fate.APPLIED and after.sent_at <= flight.sent_at:
+        if flight.is_piped and after is not None and after.state.is_applied and after.sent_at <= flight.sent_at:
             # It cannot have overtaken. This is the reply to a later request, because a proxy has dropped this one.
             self.link.on_dropped()
-        flight.was_early, flight.sent_at = True, math.inf
+        flight.sent_at = math.inf
 
     def on_no_result(self, flight: Flight) -> None:
-        flight.is_troubled = True
         if flight.is_piped:
             self.link.on_dropped()
 
     def end(self, flight: Flight, now: float) -> None:
         """Remove a request, after its callers have their results."""
-        if flight.fate is Fate.APPLIED:
+        if flight.state.is_applied:
             self._learn(flight, now)
         # A node that has only stalled, as for a snapshot, answers the first copy too.
-        if flight.was_silent and flight.is_piped and not flight.post.is_answered:
+        if flight.state.has_seen(Event.SILENCE) and flight.is_piped and not flight.post.is_answered:
             self.link.on_dropped()
         self._flights.remove(flight)
-        has_failed = flight.is_followed and flight.fate is not Fate.APPLIED
+        has_failed = flight.is_followed and not flight.state.is_applied
         self._is_broken = bool(self._flights) and (self._is_broken or has_failed)
         flight.after = flight.post = None
         if self._flights:
@@ -158,9 +146,10 @@ class Window:
 
     def _learn(self, flight: Flight, now: float) -> None:
         after = flight.after
-        if flight.was_early and after is not None and not (after.was_early or after.is_troubled):
+        was_early = flight.state.has_seen(Event.EARLY)
+        if was_early and after is not None and not (after.state.has_seen(Event.EARLY) or after.state.is_troubled):
             self.link.on_overtaken(after.body)
-        if flight.sent_at <= now and not flight.is_troubled:
+        if flight.sent_at <= now and not flight.state.is_troubled:
             self.link.on_reply(
                 flight.post.node, flight.body, flight.is_piped, now - flight.sent_at, now - self._replied_at
             )

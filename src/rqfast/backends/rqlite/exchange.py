@@ -1,0 +1,420 @@
+"""Sends one batch until its outcome is known. It reports events to `retry.py`, and carries out the actions."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable
+
+from ..._core import Batch, Program, Reply, Request, StatementTexts, merge, shortest_program
+from ...errors import (
+    DuplicateMessage,
+    MalformedReply,
+    OutcomeUnknown,
+    RequestTooLarge,
+    RqfastError,
+    SchemaError,
+    StatementError,
+    TransactionRefused,
+    Unavailable,
+)
+from ..hub.client import HubClient
+from .copies import SILENCE_TIMEOUT, Copies
+from .http import BYTES_A_SECOND, EXECUTE, FIRST_PAUSE, deadline_in
+from .lane import MAX_WAIT, Lane
+from .lane_reads import read_reason, read_results
+from .post import Post
+from .replies import FOLLOW, ReplyKind, SendResult, too_large
+from .request_size import MIN_BODY, RequestSize
+from .retry import Action, Event, RequestState, event_of
+from .window import Flight, Window
+
+# Seconds between two copies to the same node. The time doubles with each.
+FIRST_PATIENCE, LONGEST_PATIENCE = 2.0, 8.0
+# With fewer settlements and claims, compiling their statements takes most of the time.
+MANY_ROWS = 256
+
+
+class Exchange:
+    """One batch in flight. It has a lane and the last place in the window until `end`. See `base.Lane`."""
+
+    def __init__(
+        self, batch: Batch, lane: Lane, window: Window, size: RequestSize, hub: HubClient, on_sent: Callable[[], None]
+    ) -> None:
+        self._lane, self._client, self._window, self._size, self._hub = lane, lane.client, window, size, hub
+        self._on_sent = on_sent
+        self._now = asyncio.get_running_loop().time
+        self._state = RequestState()
+        self._copies = Copies(lane.client, FIRST_PATIENCE, LONGEST_PATIENCE)
+        self._changed = asyncio.Event()
+        self._flight = Flight(self._state, self._changed.set, batch.is_aside, batch.new_rows < batch.rows < MANY_ROWS)
+        self._needs_line_objects = False
+        # From then on, a large request is withdrawn for smaller ones instead of being repeated.
+        self._slow_at = math.inf
+        self._pause = FIRST_PAUSE
+        # The node of the last result.
+        self._node = ""
+        self.last_error: str = ""
+        lane.is_free = False
+        window.add(self._flight, time.monotonic())
+
+    @property
+    def may_be_applied(self) -> bool:
+        return self._state.may_be_applied
+
+    def stop_waiting(self) -> None:
+        self._state.on(Event.ABANDONED)
+        self._copies.again_at = -math.inf
+        self._hub.stop_waiting(self._lane.name)
+
+    def end(self) -> None:
+        flight, lane = self._flight, self._lane
+        # A hub cannot skip a number.
+        if flight.lane == lane.name and (flight.is_followed or self._hub.path is None):
+            lane.spent = max(lane.spent, flight.number)
+        lane.is_free = True
+        self._window.end(flight, time.monotonic())
+
+    async def send(self, batch: Batch) -> Reply | None:
+        """Send the batch until its outcome is known. Return None if it was not applied and never will be.
+
+        That happens if it was abandoned, if it needs smaller requests, or if the one before it was not applied.
+
+        Raises:
+            StatementError, SchemaError, ConfigError: a retry cannot succeed.
+        """
+        try:
+            reply = await self._send_in_turn(batch)
+        except asyncio.CancelledError:
+            # The next batch must not take the results of this one for its own.
+            self._lane.rotate()
+            raise
+        except Exception as error:
+            if self._is_for_callers(error):
+                raise
+            reply = None
+        finally:
+            if self._copies.posts:
+                await self._copies.close()
+        self._state.on(Event.GIVEN_UP if reply is None else Event.RESULTS)
+        return reply
+
+    def _is_for_callers(self, error: Exception) -> bool:
+        """Note the error that ends a request. Return False to send its calls again, and raise if it may be untrue."""
+        state = self._state
+        if _was_rolled_back(error) or isinstance(error, RequestTooLarge):
+            # Any later copy fails too, or finds its number used up.
+            state.on(Event.GIVEN_UP)
+            return True
+        self._lane.rotate()
+        self._lane.texts.has_line_objects = False
+        admits_doubt = isinstance(error, OutcomeUnknown) or not isinstance(error, RqfastError)
+        if state.may_be_applied and not admits_doubt:
+            raise OutcomeUnknown(
+                f"this call may have taken effect: its first request got no answer, the second was refused: {error}"
+            ) from error
+        if admits_doubt or state.has_seen(Event.FAILED_IN_PART):
+            state.on(Event.NO_RESULT)
+            return True
+        state.on(Event.GIVEN_UP)
+        if self._needs_line_objects and isinstance(error, SchemaError):
+            return False  # A restore has removed them. The next request creates them again.
+        return not (state.has_seen(Event.ABANDONED) and isinstance(error, Unavailable))
+
+    async def _send_in_turn(self, batch: Batch) -> Reply | None:
+        program = None if self._window.is_first(self._flight) else await self._follow(batch)
+        if (after := self._flight.after) is not None and not after.state.is_applied:
+            if after.state.may_be_applied and self._state.may_be_applied:
+                raise OutcomeUnknown("this call may have taken effect: it was sent behind one whose outcome is unknown")
+            return None
+        if program is None:
+            if not self._lane.has_row:
+                await self._lane.register(self._until_abandoned())
+            if reply := await self._send_through_hub(batch):
+                return reply
+        return await self._send_until_decided(batch, program or self._next_program(batch))
+
+    # -- behind other requests ------------------------------------------------------------------------------
+
+    async def _follow(self, batch: Batch) -> Program | None:
+        """Send a batch behind those in flight, and wait until they have ended. Return its program if it was sent."""
+        flight, program = self._flight, None
+        may_send = self._lane.has_row and not self._hub.takes(batch)
+        while not self._window.is_first(flight):
+            self._note_failed_copy()
+            node, timer = self._client.cluster.leader, None
+            if may_send and node is not None and not (self._copies.posts or self._state.is_troubled):
+                pause = self._window.pause(time.monotonic(), flight)
+                if not pause:
+                    program = self._send_early(batch, program or self._next_program(batch), node)
+                    may_send = program is not None
+                elif pause < math.inf:
+                    timer = asyncio.get_running_loop().call_later(pause, self._changed.set)
+            self._changed.clear()
+            await self._changed.wait()
+            if timer is not None:
+                timer.cancel()
+        if program is not None:
+            self._note_failed_copy()
+            self._start_clock(batch)
+        if self._copies.posts:
+            # The time behind another request on its connection is no sign of trouble.
+            silence = max(0.0, time.monotonic() - flight.began_at)
+            if not self._state.has_seen(Event.ABANDONED):
+                self._expect_reply(self._now() - silence, flight.body)
+            is_at_leader = self._copies.node == self._client.cluster.leader
+            self._copies.begin_wait(self._now(), max(0.0, SILENCE_TIMEOUT - silence) if is_at_leader else 0.0)
+        return program
+
+    def _send_early(self, batch: Batch, program: Program, node: str) -> Program | None:
+        """Send a copy that needs the request before it. Return None if the batch must be split instead."""
+        body, names = self._encode(program)
+        if not self._flight.body and not self._measure(batch, len(body)):
+            return None
+        post = self._new_post(node, body)
+        post.behind = self._window.post_before(self._flight, time.monotonic())
+        self._copies.start(post, names).add_done_callback(lambda _: self._changed.set())
+        return program
+
+    def _note_failed_copy(self) -> None:
+        """Close a copy that has brought no outcome. Any other result waits until this request is the first."""
+        if (task := self._copies.finished()) is not None:
+            result = task.result()
+            if result.kind in (ReplyKind.EARLY, ReplyKind.NOT_APPLIED, ReplyKind.UNKNOWN):
+                self._on_result(self._copies.posts.pop(task), result)
+            elif result.kind is not ReplyKind.APPLIED:
+                self._state.on(Event.HELD_UP)
+
+    # -- as the first request -------------------------------------------------------------------------------
+
+    async def _send_through_hub(self, batch: Batch) -> Reply | None:
+        """Return the reply. Return None if the database must be asked, with the same number."""
+        lane, state = self._lane, self._state
+        if state.is_withdrawn or lane.spent != lane.number or not self._hub.takes(batch):
+            return None
+        state.on(Event.OPENED)
+        reply, is_unsure = await self._hub.send(self._request(batch, self._hub.texts, lane.number + 1))
+        state.on(Event.CLOSED)
+        if is_unsure:
+            state.on(Event.HUB_UNSURE)
+        if reply is not None:
+            lane.record(self._flight.number)
+        return reply
+
+    async def _send_until_decided(self, batch: Batch, program: Program) -> Reply | None:
+        lane = self._lane
+        refusal: RqfastError | None = None
+        # A copy that was sent behind other requests may be open.
+        action = Action.WAIT if self._copies.posts else Action.SEND
+        while action is not Action.GIVE_UP:
+            action, result = await (self._wait(program) if action is Action.WAIT else self._send(batch, program))
+            if action is Action.EXPLAIN:
+                refusal = await self._explain(batch, program, result)
+            elif action not in (Action.WAIT, Action.GIVE_UP):
+                is_over, reply = await self._take_results(batch, program, action, result)
+                if is_over:
+                    return self._conclude(batch, reply, refusal)
+                if lane.name != self._flight.lane:
+                    await lane.register(self._until_abandoned())
+                    program = self._next_program(batch)
+                if result.kind is not ReplyKind.EARLY:
+                    self._pause = await self._client.back_off(self._pause)
+        if refusal is not None:
+            raise refusal
+        return None
+
+    async def _find_leader(self) -> str | None:
+        """Return the node for the next copy, or None if the request needs none any more."""
+        node = None
+        # Check again after each wait, because the callers may have got the error that nothing was applied.
+        while not self._state.needs_no_copy:
+            if node is not None:
+                return node
+            node = await self._client.leaders.current()
+            if node is None and not self._state.needs_no_copy:
+                self._pause = await self._client.back_off(self._pause)
+        return None
+
+    async def _send(self, batch: Batch, program: Program) -> tuple[Action, SendResult]:
+        """Send a copy to the leader, and wait until one ends."""
+        if (node := await self._find_leader()) is None:
+            return Action.GIVE_UP, SendResult(ReplyKind.NOT_APPLIED)
+        body, names = self._encode(program)
+        if not self._flight.body:
+            if not self._measure(batch, len(body)):
+                return Action.GIVE_UP, SendResult(ReplyKind.NOT_APPLIED)
+            self._start_clock(batch)
+        copies, post = self._copies, self._new_post(node, body)
+        self._expect_reply(self._now(), len(body))
+        if copies.posts:
+            copies.start(post, names)
+        elif result := await copies.send_first(post, names):
+            return self._on_result(post, result), result
+        copies.begin_wait(self._now(), SILENCE_TIMEOUT if len(copies.posts) > 1 else 0.0)
+        return await self._wait(program)
+
+    async def _wait(self, program: Program) -> tuple[Action, SendResult]:
+        """Wait until a copy ends. If all are silent, send more."""
+
+        def on_silence(node: str | None) -> None:
+            if node is not None:
+                self._state.on(Event.SILENCE)
+                body, names = self._encode(program)
+                self._expect_reply(self._now(), len(body))
+                self._copies.start(self._new_post(node, body), names)
+            if self._copies.drop_surplus() is not None:
+                self._state.on(Event.CLOSED)
+                self._state.on(Event.NO_RESULT)
+
+        post, result = await self._copies.next_result(self._client.leaders.find, on_silence)
+        return self._on_result(post, result), result
+
+    async def _explain(self, batch: Batch, program: Program, result: SendResult) -> RqfastError | None:
+        """Return the error for a request that was rolled back, None to send it again. Raise any other error.
+
+        A copy still in flight may succeed later: the dedup window has passed, an earlier ack of the run is applied, or
+        the user's tables have changed. So the request is withdrawn before the error is reported.
+        """
+        error, state = result.error, self._state
+        assert error is not None
+        has_failed = isinstance(error, StatementError) and error.statement and not result.is_partial
+        if not (_was_rolled_back(error) or (has_failed and not state.is_withdrawn)):
+            if isinstance(error, SchemaError):
+                state.on(Event.TABLES_MISSING)
+            raise error
+        if self._flight.is_followed and _was_rolled_back(error):
+            state.on(Event.FOLLOWED_ROLLBACK)
+        reason = await read_reason(self._client, self._lane.statements, batch, program, error, self._until_abandoned())
+        if reason is not None:
+            state.on(Event.ROLLED_BACK)
+        return reason
+
+    async def _take_results(
+        self, batch: Batch, program: Program, action: Action, result: SendResult
+    ) -> tuple[bool, Reply | None]:
+        """Return whether the outcome is known, and the reply. None means that an empty request used up the number."""
+        if action is Action.SEND:
+            return False, None
+        try:
+            if action is Action.TAKE_ROWS:
+                start = int(result.names[0] == FOLLOW)
+                if self._state.is_withdrawn and result.names[start:] != program.names:
+                    return True, None
+                replies = program.replies(program.general_slots(result.rows[start:], result.results[start:]))
+                if replies is not None:
+                    return True, replies[0]
+                self._state.on(Event.ROWS_MISSING)
+            replies = await read_results(self._client, program, MAX_WAIT)
+        except MalformedReply as garbled:
+            self.last_error = str(garbled)
+            self._state.on(Event.NO_RESULT)
+            self._window.on_no_result(self._flight)
+            if self._state.is_withdrawn and not batch.has_callers:
+                raise OutcomeUnknown(str(garbled)) from garbled
+            return False, None
+        if replies is not None:
+            return True, replies[0]
+        return await self._lane.has_skipped(self._flight.number), None
+
+    def _conclude(self, batch: Batch, reply: Reply | None, refusal: RqfastError | None) -> Reply | None:
+        """Return the reply. If an empty request took the number, raise its reason unless smaller requests can help."""
+        flight, state = self._flight, self._state
+        self._lane.record(flight.number + (reply is None))
+        if reply is not None:
+            began = max(flight.first_at, flight.sent_at + self._window.link.trip)
+            self._size.on_reply(flight.body, time.monotonic() - began)
+            return reply
+        state.on(Event.GIVEN_UP)
+        if refusal is not None:
+            raise refusal
+        if state.has_seen(Event.TOO_LARGE):
+            if flight.body <= MIN_BODY or not batch.is_splittable:
+                raise too_large(self._node, flight.body)
+            self._size.on_refused(batch.size, flight.body)
+        elif state.has_seen(Event.SLOW):
+            self._size.on_slow(batch.size, flight.body)
+        return None
+
+    def _until_abandoned(self) -> Callable[[], float]:
+        """Return a deadline that ends when no caller waits any more."""
+        deadline = deadline_in(MAX_WAIT)
+        return lambda: -math.inf if self._state.has_seen(Event.ABANDONED) else deadline()
+
+    # -- its copies -----------------------------------------------------------------------------------------
+
+    def _next_program(self, batch: Batch) -> Program:
+        lane, window, texts = self._lane, self._window, self._lane.texts
+        had_line_objects = texts.has_line_objects
+        if window.is_first(self._flight) or not window.follows_large(self._flight):
+            program = shortest_program(texts, self._request(batch, texts, lane.spent + 1), lane.clock.now())
+        else:
+            # If a proxy drops a request of a shared connection, the replies shift. So each must show its own number.
+            program = merge(texts, [self._request(batch, texts, max(lane.spent, window.highest_number) + 1)])
+        # The requests behind this one rely on the objects too, unless an error comes.
+        self._needs_line_objects = had_line_objects and not texts.has_line_objects
+        texts.has_line_objects = had_line_objects
+        return program
+
+    def _request(self, batch: Batch, texts: StatementTexts, number: int) -> Request:
+        self._flight.lane, self._flight.number = self._lane.name, number
+        return self._lane.request(batch, texts, number)
+
+    def _encode(self, program: Program) -> tuple[bytes, list[str]]:
+        """Return the body of the next copy and the names of its statements."""
+        lane, state, number, after = self._lane, self._state, self._flight.number, self._flight.after
+        if state.may_be_applied and self._now() >= self._slow_at:
+            state.on(Event.SLOW)
+        if state.is_withdrawn and state.may_be_applied:
+            # It skips the number, or the next request would take it for the one that it follows.
+            number += 1
+            program = merge(lane.texts, [Request(lane.name, number)])
+        follows = None if after is None or after.state.is_applied else (after.lane, after.number)
+        return lane.encode(program, number, follows)
+
+    def _measure(self, batch: Batch, body: int) -> bool:
+        """Note the size of a request before its first copy. Return False if it must be split instead."""
+        fits = body <= MIN_BODY // 2 or not batch.is_splittable or self._size.fits(batch.size, body)
+        # If a hub may still apply it, it keeps its number.
+        if fits or body <= MIN_BODY or self._state.may_be_applied:
+            self._flight.body = body
+        return self._flight.body > 0
+
+    def _start_clock(self, batch: Batch) -> None:
+        """Give a large request a limited time, now that it waits for no other."""
+        if self._flight.body > MIN_BODY and batch.is_splittable:
+            self._slow_at = self._now() + self._size.slow
+
+    def _expect_reply(self, since: float, body: int) -> None:
+        # A large request takes the server longer, and a second copy doubles that.
+        self._copies.expect_reply(since + body / BYTES_A_SECOND)
+        if not any(map(self._state.has_seen, (Event.SLOW, Event.TOO_LARGE, Event.ROLLED_BACK))):
+            self._copies.again_at = min(self._copies.again_at, max(since, self._slow_at))
+
+    def _new_post(self, node: str, body: bytes) -> Post:
+        self._state.on(Event.OPENED)
+        post = self._client.new_post(node, EXECUTE, body)
+        if not self._copies.posts:
+            post.on_written = self._on_written
+        return post
+
+    def _on_written(self, post: Post) -> None:
+        self._window.on_sent(self._flight, post, time.monotonic())
+        self._on_sent()
+
+    def _on_result(self, post: Post, result: SendResult) -> Action:
+        self._node = post.node
+        self._state.on(Event.CLOSED)
+        if result.kind is ReplyKind.EARLY:
+            self._window.on_early(self._flight)
+        elif result.kind is ReplyKind.UNKNOWN:
+            self._window.on_no_result(self._flight)
+        if result.kind in (ReplyKind.NOT_APPLIED, ReplyKind.UNKNOWN):
+            self.last_error = result.text
+        return self._state.on(event_of(result))
+
+
+def _was_rolled_back(error: Exception) -> bool:
+    """Return True if a guard or a statement of the user made the database undo the whole request."""
+    refused = isinstance(error, TransactionRefused | DuplicateMessage)
+    return refused or (isinstance(error, StatementError) and error.is_users)

@@ -1,0 +1,135 @@
+"""Sends a request that is safe to repeat, such as a read, until one of its copies has a result."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from .copies import SILENCE_TIMEOUT, Copies
+from .replies import ReplyKind, SendResult
+
+if TYPE_CHECKING:
+    from .http import RqliteClient
+
+# Seconds between two copies to the same node. The time doubles with each.
+FIRST_PATIENCE, LONGEST_PATIENCE = 1.0, 16.0
+# After slow replies, the wait for the second copy is their duration times this factor.
+PATIENCE_IN_REPLIES = 8
+# A request that may be slow gets a second copy after this part of its time, in case it was quick and its reply is lost.
+LAST_CHANCE = 0.95
+NO_ANSWER = "no answer"
+TOO_SLOW = "the node is up, but it did not finish this read in time; read less at once, or raise timeout="
+
+
+class Patience:
+    """How long a request waits before it is repeated. Copies only add to the work of a node that answers slowly."""
+
+    def __init__(self) -> None:
+        self._seconds = 0.0
+
+    def answered(self, seconds: float, may_be_slow: bool) -> None:
+        """Note how long the reply to a first copy took. A lost reply says nothing about the node."""
+        if not may_be_slow:
+            self._seconds = max(PATIENCE_IN_REPLIES * seconds, self._seconds / 2)
+
+    def again_after(self, left: float, may_be_slow: bool) -> float:
+        """Return the seconds until the second copy of a request that has `left` seconds."""
+        wait = LAST_CHANCE * left if may_be_slow else min(self._seconds, left / 2, LONGEST_PATIENCE)
+        return max(wait, FIRST_PATIENCE)
+
+
+@dataclass(eq=False)
+class Repeatable:
+    """A request that is safe to repeat.
+
+    Attributes:
+        deadline: returns when to give up, on the loop's clock.
+        again_after: the seconds until the same node gets a second copy.
+        may_be_slow: another node gets a copy only if this one answers nothing else either.
+    """
+
+    client: RqliteClient
+    path: str
+    body: bytes
+    names: list[str]
+    deadline: Callable[[], float]
+    again_after: float
+    may_be_slow: bool = False
+
+    def __post_init__(self) -> None:
+        self._now = asyncio.get_running_loop().time
+        self._since = self._now()
+        self._copies = Copies(self.client, self.again_after, LONGEST_PATIENCE)
+        self._was_repeated = self._is_node_up = False
+        self._entry: asyncio.Task[None] | None = None
+
+    async def send(self, node: str) -> SendResult:
+        """Return the first result that is final, or that of the last copy, or that none came by the deadline."""
+        client, copies, since = self.client, self._copies, self._since
+        quiet = min(SILENCE_TIMEOUT, max(0.05, self.deadline() - since))
+        result = await copies.send_first(client.new_post(node, self.path, self.body), self.names, quiet)
+        if self.path.startswith("/db/execute"):
+            client.write_seconds = self._now() - since
+        if result is not None:
+            client.patience.answered(self._now() - since, self.may_be_slow)
+            return result
+        [first] = copies.posts
+        try:
+            result = await self._wait()
+            if first.done() and result.kind is ReplyKind.APPLIED:
+                client.patience.answered(self._now() - since, self.may_be_slow)
+            return result
+        finally:
+            await copies.close(self._entry)
+
+    async def _wait(self) -> SendResult:
+        copies = self._copies
+        copies.expect_reply(self._since)
+        copies.begin_wait(self._since, 0.0)
+        while True:
+            try:
+                _, result = await copies.next_result(self._other_leader, self._on_silence, self.deadline)
+            except TimeoutError:
+                return self._no_reply()
+            if result.kind is ReplyKind.APPLIED or result.error is not None or not copies.posts:
+                result.was_repeated = self._was_repeated
+                return result
+            # Look for the leader at once.
+            copies.begin_wait(self._since, -1.0)
+
+    def _no_reply(self) -> SendResult:
+        if self._is_node_up:
+            return SendResult(ReplyKind.UNKNOWN, TOO_SLOW)
+        for post in self._copies.posts.values():
+            self.client.cluster.lost(post.node)
+        return SendResult(ReplyKind.UNKNOWN, NO_ANSWER)
+
+    async def _other_leader(self, node: str) -> str | None:
+        if self.may_be_slow:
+            self._is_node_up = await self.client.is_answering(node)
+        return None if self._is_node_up else await self.client.leaders.find(node)
+
+    def _on_silence(self, node: str | None) -> None:
+        copies = self._copies
+        if node is not None:
+            if self._now() >= copies.again_at:
+                copies.expect_reply(self._now())
+            copies.start(self.client.new_post(node, self.path, self.body), self.names)
+            self._was_repeated = True
+            if self._entry is not None:
+                self._entry.cancel()
+                self._entry = None
+            copies.drop_surplus()
+        self._end_stall()
+
+    def _end_stall(self) -> None:
+        """Add an entry to the Raft log if a linearizable read is late.
+
+        Such a read waits until the database has applied the last entry. The entry of a node that joins or leaves never
+        reaches the database, so an idle cluster would answer none of these reads until its next write.
+        """
+        is_late = self._now() >= self._since + (FIRST_PATIENCE if self.may_be_slow else self.again_after)
+        if self._entry is None and is_late and "=linearizable" in self.path:
+            self._entry = asyncio.create_task(self.client.add_log_entry(self._copies.node))
