@@ -20,7 +20,7 @@ from rqfast.cli.common.console import redact_url
 from rqfast.cli.common.exit_codes import epilog
 from tests.security.strangers import Answer, Stranger
 from tests.support.command import COMMAND, SECONDS, call, commands, environment
-from tests.support.ports import NOWHERE, refusal
+from tests.support.ports import NOWHERE
 
 SMALL = 200
 
@@ -85,7 +85,7 @@ def test_no_node_is_3(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("rqfast.cli.common.database.CONNECT_RETRIES", 2)
     ran = call("stats", "--url", NOWHERE.replace("//", "//user:secret@"))
     assert (ran.status, ran.out) == (3, ""), ran
-    assert f"({refusal()})" in ran.err and "ssl:" not in ran.err
+    assert "(connection refused)" in ran.err and "ssl:" not in ran.err
     assert "no leader answered" in ran.err and ran.err.count("\n") == 1 and "secret" not in ran.err
 
 

@@ -18,7 +18,6 @@ from tests.cli.place import Place
 from tests.support.cluster import Cluster, wait_until
 from tests.support.command import call
 from tests.support.devserver import DevServer
-from tests.support.ports import refusal
 from tests.support.proxy import Proxy
 
 RED = "\x1b[31mred"
@@ -244,7 +243,7 @@ def test_top_shows_the_address_and_the_answer_of_each_node() -> None:
     assert "no answer for " in screen and "unknown" not in screen
     for node in cluster.nodes:
         (line,) = [line for line in screen.partition("\nnode ")[2].splitlines() if node.url in line]
-        assert ("no leader" if node is survivor else refusal()) in line
+        assert ("no leader" if node is survivor else "connection refused") in line
 
 
 def test_a_database_without_queues(folder: Path) -> None:

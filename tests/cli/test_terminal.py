@@ -13,7 +13,7 @@ from rqfast.cli.common.console import ellipsize_middle
 from tests.cli.place import Place
 from tests.support.command import Terminal, call
 from tests.support.devserver import DevServer
-from tests.support.ports import closed_port, refusal
+from tests.support.ports import closed_port
 
 pytestmark = pytest.mark.skipif(importlib.util.find_spec("pty") is None, reason="needs a pseudo-terminal")
 
@@ -175,7 +175,7 @@ def test_top_waits_for_a_leader_and_goes_on_while_no_node_answers(folder: Path) 
         port, url = server.port, server.url
         rqfast.connect(url).close()
     with Terminal(folder, "top", "--url", url, "--every", "0.2") as terminal:
-        terminal.wait_for(f"{url} ({refusal()})")
+        terminal.wait_for(f"{url} (connection refused)")
         with DevServer(folder / "dev.db", port):
             terminal.wait_for("/s")
         terminal.wait_for("no answer", since=len(terminal.shown))

@@ -20,7 +20,7 @@ from tests.cli.place import Place
 from tests.cli.workers import done, pids, runs, wait
 from tests.support.cluster import free_port
 from tests.support.command import COMMAND, SECONDS, call, environment, rqfast_command
-from tests.support.ports import NOWHERE, refusal
+from tests.support.ports import NOWHERE
 
 # The handler records each message and the process that handled it.
 JOBS = """
@@ -116,7 +116,7 @@ def test_a_burst_cannot_reload() -> None:
 @pytest.mark.slow
 def test_a_database_that_is_not_there_is_told_soon(folder: Path) -> None:
     with working(folder, "--url", NOWHERE) as process:
-        told = f"waiting for a leader at {NOWHERE} ({refusal()})"
+        told = f"waiting for a leader at {NOWHERE} (connection refused)"
         wait(folder, "the line", lambda: told in (folder / "work.log").read_text())
         assert process.poll() is None
         status, out = stopped(process, signal.SIGINT)

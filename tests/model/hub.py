@@ -19,6 +19,7 @@ import orjson
 
 from rqfast import Lease, LeaseLost, OutcomeUnknown, Unavailable
 from rqfast._core import Batch, Claim, Reply, ReplySummary
+from rqfast.backends.rqlite import post
 from rqfast.backends.rqlite.backend import RqliteBackend
 from rqfast.backends.rqlite.replies import HttpReply
 from rqfast.hub.connection import ClientConnection
@@ -52,14 +53,18 @@ class Clock(selectors.SelectSelector):
         return []
 
 
-class Post:
+class Post(post.Post):
     """A request in the simulated network. Like a real one, it continues until it is closed."""
 
-    def __init__(self, send, node, *request):
-        self.node, self._send, self._task = node, lambda: send(node, *request), None
+    def __init__(self, send, *request):
+        super().__init__(*request[:3], None)
+        self._send, self._task = lambda: send(*request), None
 
     async def reply(self, endpoint):
-        self._task = self._task or asyncio.create_task(self._send())
+        if self._task is None:
+            if self.on_written is not None:
+                self.on_written(self)
+            self.peer, self._task = "", asyncio.create_task(self._send())
         return await asyncio.shield(self._task)
 
     def close(self):
@@ -72,11 +77,11 @@ class Backend(RqliteBackend):
 
     def __init__(self, world: World, hub: str | bool, timeout: float) -> None:
         # The nodes forward requests to the leader.
-        nodes = ["http://one", "http://two"]
+        nodes = ["http://127.0.0.11", "http://127.0.0.12"]
         super().__init__(TransportOptions(hub=hub), nodes, False, None, None, timeout, timeout)
         self.world = world
         self._client.new_post = lambda *request: Post(self._post, *request)
-        self._client._endpoint = lambda post: None
+        self._client._endpoint = lambda _: None
         # When this process finds a leader again.
         self._leader_at = 0.0
         # Cleared while the process hangs. A dead process hangs forever.

@@ -82,11 +82,6 @@ def refuses_at_once():
         return any(thread.submit(asyncio.run, seconds()).result() < 1 for _ in range(3))
 
 
-def refusal():
-    """Return rqfast's words for a closed port. Its search for the leader ends before a late refusal."""
-    return "connection refused" if refuses_at_once() else "TimeoutError"
-
-
 # These differ between processes, so keep them out of the ids of tests.
 CLOSED_PORT = closed_port()
 NOWHERE = f"http://{HOST}:{CLOSED_PORT}"

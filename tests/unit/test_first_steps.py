@@ -11,7 +11,7 @@ from types import MappingProxyType
 import pytest
 
 import rqfast
-from tests.support.ports import NOWHERE, refusal
+from tests.support.ports import NOWHERE
 from tests.support.time_limit import within
 
 
@@ -41,7 +41,7 @@ def test_unavailable_tells_why_for_each_node(monkeypatch: pytest.MonkeyPatch) ->
     def unknown(*_: object, **__: object) -> None:
         raise socket.gaierror(socket.EAI_NONAME, "no such name")
 
-    reasons = f"{NOWHERE} ({refusal()}), http://unknown.test:4001 (no connection: no such name)"
+    reasons = f"{NOWHERE} (connection refused), http://unknown.test:4001 (no connection: no such name)"
     monkeypatch.setattr(socket, "getaddrinfo", unknown)
     with within(10), pytest.raises(rqfast.Unavailable, match=re.escape(reasons)):
         rqfast.connect(f"{NOWHERE},unknown.test:4001", connect_retries=2)

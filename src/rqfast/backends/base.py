@@ -73,6 +73,9 @@ class Lane(Protocol):
     def last_error(self) -> str:
         """Why the batch in flight has no result yet, "" if there was no error."""
 
+    def seconds_still(self, batch: Batch) -> float:
+        """Return how long ago the bytes of the batch or of its reply last moved on the link."""
+
     def end(self) -> None:
         """Note that the batch is finished or put back. Only then does `send` return for the next one."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from copy import copy
+from itertools import islice
 
 from .._core import Batch, Batcher
 from ..backends.base import Backend, Lane
@@ -49,6 +50,7 @@ class Deadlines:
         """Fail the operations that timed out, and stop the requests that nobody waits for."""
         # Operations that arrived since the last run get their deadline now.
         deadline = now + self._timeout
+        self._note_transfer(now)
         since = min([now, self._outgoing.stalled_since, *(batch.since for batch in self._in_flight)])
         if since + self._timeout <= now:
             self.failed_at = now
@@ -59,10 +61,10 @@ class Deadlines:
             last_error = last_error or lane.last_error
             batch.set_deadline(deadline)
             is_over = batch.is_waited_for and batch.all_expired(now, grace)
-            # If other callers still wait, the request continues and may yet be applied. But the calls of streams
-            # can wait for hours, so they go into a new request.
-            can_stop = is_over or batch.stream_calls > 0
-            error = self._timeout_error(lane.may_be_applied or not can_stop, last_error)
+            # A request that may be applied continues for its other callers. Otherwise they go into a new request.
+            # So do the calls of streams, which can wait for hours.
+            can_stop = not lane.may_be_applied or batch.stream_calls > 0
+            error = self._timeout_error(lane.may_be_applied, last_error)
             if has_expired := batch.expire(now, error, grace):
                 self.failed_at = now
             if (has_expired and can_stop) or is_over:
@@ -71,6 +73,14 @@ class Deadlines:
             self.failed_at, error = now, self.not_sent_error()
             for operation in expired:
                 operation.reject_caller(copy(error))
+
+    def _note_transfer(self, now: float) -> None:
+        """Count it as progress for all batches if the bytes of the first one move."""
+        for first, (lane, _task) in islice(self._in_flight.items(), 1):
+            if (moved_at := now - lane.seconds_still(first)) > first.since:
+                self._outgoing.on_progress()
+                for batch in self._in_flight:
+                    batch.since = max(batch.since, moved_at)
 
     def not_sent_error(self) -> Unavailable:
         return self._backend.unavailable(f"the request was not sent within {self._outgoing.timeout:g} s")

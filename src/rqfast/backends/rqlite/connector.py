@@ -1,4 +1,4 @@
-"""Connects to a node at the last known address of its name, and follows the name when the node moves."""
+"""Connects to a node at the last known address of its name. After silence, it takes a new way to the node."""
 
 from __future__ import annotations
 
@@ -6,9 +6,12 @@ import asyncio
 import copy
 import socket
 import ssl as ssl_module
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
@@ -16,19 +19,40 @@ from aiohttp.connector import Connection
 from yarl import URL
 
 from ...call_future import cancel_tasks
-from .host_names import HostName, host_name
+from .host_names import Address, HostName, host_name
 
 # Seconds that a new client gives a lookup before it uses the last answer. The name may mean another database by now,
 # and only a client that knows its identity would notice that.
 FRESH_ANSWER_WAIT = 0.25
-# Seconds between lookups while requests fail on open connections.
+# Seconds between lookups while requests fail or get no reply.
 LOOKUP_INTERVAL = 1.0
+# Windows tries a closed port several times, and reports the refusal only after two seconds.
+CONNECT_TIMEOUT = 3.0
+
+
+@dataclass(slots=True)
+class Way:
+    """The way to one host and port.
+
+    Attributes:
+        silences: how often it was silent. Connections from before the last time are not used again.
+        silent_peers: for each IP address, the number of its last silence. These addresses are tried last.
+        peer: the IP address of the newest connection.
+    """
+
+    silences: int = 0
+    silent_peers: dict[str, int] = field(default_factory=dict)
+    peer: str = ""
+
+
+Ways = defaultdict[tuple[str | None, int | None], Way]
 
 
 class Resolver(AbstractResolver):
     """A resolver that starts a lookup for each connection, but answers from the last one if it can."""
 
-    def __init__(self, knows_identity: Callable[[], bool]) -> None:
+    def __init__(self, knows_identity: Callable[[], bool], ways: Ways) -> None:
+        self._ways = ways
         self._knows_identity = knows_identity
 
     async def resolve(
@@ -43,9 +67,10 @@ class Resolver(AbstractResolver):
         if not name.addresses:
             raise copy.copy(name.error)
         flags = socket.AI_NUMERICHOST | socket.AI_NUMERICSERV
+        silent = self._ways[host, port].silent_peers
         return [
             ResolveResult(hostname=host, host=address.ip, port=port, family=address.family, proto=0, flags=flags)
-            for address in name.addresses
+            for address in sorted(name.addresses, key=lambda address: silent.get(_peer(address), 0))
         ]
 
     async def close(self) -> None:
@@ -56,27 +81,68 @@ class Connector(aiohttp.TCPConnector):
     """The connections of one client. `is_working` is True if its last request succeeded."""
 
     def __init__(self, ssl: ssl_module.SSLContext | None, knows_identity: Callable[[], bool]) -> None:
-        resolver = Resolver(knows_identity)
+        self._ways: Ways = defaultdict(Way)
+        # For each connection, the silences of its way before it was opened.
+        self._opened_after: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
+        resolver = Resolver(knows_identity, self._ways)
         super().__init__(limit=0, ssl=ssl or True, keepalive_timeout=30, use_dns_cache=False, resolver=resolver)
         self.is_working = False
+
+    def distrust(self, node: str, peer: str | None) -> None:
+        """Note that a node was silent at this IP address, or at that of the newest connection.
+
+        A firewall that has forgotten one connection has usually forgotten all idle ones.
+        """
+        with suppress(ValueError):
+            url = URL(node)
+            way = self._ways[url.raw_host, url.port]
+            way.silent_peers[peer or way.peer] = way.silences = way.silences + 1
 
     async def connect(
         self, req: aiohttp.ClientRequest, traces: list[Any], timeout: aiohttp.ClientTimeout
     ) -> Connection:
-        """Return a connection. While requests fail, replace one to an address that the name no longer has.
+        """Return a new connection, or an idle one that is still trusted."""
+        way = self._ways[req.url.raw_host, req.url.port]
+        while True:
+            connection = await super().connect(req, traces, timeout)
+            if (transport := connection.transport) is None:
+                return connection
+            silences = self._opened_after.get(connection.protocol)
+            if silences is None:
+                self._opened_after[connection.protocol], way.peer = way.silences, peer_of(transport)
+                return connection
+            if silences == way.silences and (self.is_working or _still_has(req.url, peer_of(transport))):
+                return connection
+            transport.abort()
+            connection.close()
 
-        Another server may answer at a node's old address. Retries would keep the connection to it alive forever.
-        """
-        connection = await super().connect(req, traces, timeout)
-        if self.is_working or (name := _name_in(req.url)) is None:
-            return connection
-        if name.age > LOOKUP_INTERVAL:
-            name.refresh()
-        peer = connection.transport.get_extra_info("peername") if connection.transport else None
-        if not peer or any(address.ip.partition("%")[0] == peer[0] for address in name.addresses):
-            return connection
-        connection.close()
-        return await super().connect(req, traces, timeout)
+
+def peer_of(transport: asyncio.BaseTransport) -> str:
+    """Return the IP address at the other end, or "" if the connection has already broken."""
+    return str((transport.get_extra_info("peername") or [""])[0])
+
+
+def _peer(address: Address) -> str:
+    return address.ip.partition("%")[0]
+
+
+def _still_has(url: URL, peer: str) -> bool:
+    """Return whether a node still has this address. Retries would keep a connection to its successor alive forever."""
+    addresses = ask_again(str(url))
+    return not addresses or peer in addresses
+
+
+def ask_again(node: str) -> set[str]:
+    """Return the last known addresses of a node's name, and look it up again unless that was just done."""
+    name = None
+    with suppress(ValueError):
+        name = _name_in(URL(node))
+    if name is None:
+        return set()
+    addresses = set(map(_peer, name.addresses))
+    if name.age > LOOKUP_INTERVAL:
+        name.refresh()
+    return addresses
 
 
 async def wait_for_address(nodes: Iterable[str], seconds: float) -> None:

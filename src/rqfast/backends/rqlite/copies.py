@@ -1,7 +1,7 @@
 """Waits for the reply to a read or a write, and says when and where to send it again.
 
-If a node is silent, it may be dead, the reply may be lost, or the request may only be slow. So a new copy joins the
-open ones, and the first reply counts.
+A request is *silent* while it has no reply and its bytes do not move. Its node may be dead, the way there may be
+broken, or the request may only be slow. So a new copy takes a new connection, and the others stay open.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 from ...call_future import cancel_tasks
-from .leader import lookup_pause
+from .connector import ask_again
+from .leader import ASK_EVERY, ASK_EVERY_LATER, next_lookup
 from .post import Post
 from .replies import SendResult
 
@@ -22,6 +23,10 @@ if TYPE_CHECKING:
 MAX_COPIES = 4
 # Seconds without a reply before the client looks for another leader.
 SILENCE_TIMEOUT = 0.5
+# A transfer may pause for this many seconds, as after a lost packet, or for half of `timeout`.
+MAX_PAUSE = 2.0
+# How long one transfer or one request that is safe to repeat may take, in seconds.
+MAX_WAIT = 3600.0
 
 
 class Copies:
@@ -40,17 +45,44 @@ class Copies:
         self._patience, self._max_patience = patience, max(patience, max_patience)
         self.posts: dict[asyncio.Task[SendResult], Post] = {}
         self.again_at: float = -math.inf
-        self._since, self._quiet = -math.inf, 0.0
+        self._now = asyncio.get_running_loop().time
+        self._since = self._lookup_at = self._arrives_at = self._moved_at = -math.inf
+        self._upload = 0.0
+        self._transfer_until = math.inf
+        # The addresses of each node's name when its silence began.
+        self._addresses: dict[str, set[str]] = {}
 
     @property
     def node(self) -> str:
         """The node of the last copy."""
         return next(reversed(self.posts.values())).node
 
-    def expect_reply(self, since: float) -> None:
-        """Start the time until the next copy."""
-        self.again_at = since + self._patience
+    def expect_reply(self, since: float, upload: float = 0.0) -> None:
+        """Start the time until the next copy. A proxy or the system may hide `upload` seconds of progress."""
+        self._upload, self._arrives_at = upload, since + upload
+        self.again_at = self._arrives_at + self._patience
         self._patience = min(2 * self._patience, self._max_patience)
+
+    def hurry(self) -> None:
+        """Send the next copy at once and further ones soon, even during a transfer."""
+        self.again_at = self._transfer_until = self._moved_at = -math.inf
+        self._patience, self._max_patience = ASK_EVERY, ASK_EVERY_LATER
+
+    def moved_at(self) -> float:
+        """Return when a copy last made progress. Only the calls of this method notice progress."""
+        now = self._now()
+        if now < self._transfer_until and [post for post in self.posts.values() if post.has_moved()]:
+            self._moved_at, self._transfer_until = now, min(self._transfer_until, now + MAX_WAIT)
+            if not self.receiving():
+                self.again_at = max(self.again_at, now + self._upload)
+        return self._moved_at
+
+    def is_moving(self) -> bool:
+        return self._now() - self.moved_at() < min(MAX_PAUSE, self._client.timeout / 2)
+
+    def receiving(self) -> list[Post]:
+        """Return the copies whose reply has begun but not ended."""
+        return [post for post in self.posts.values() if post.received and not post.is_answered]
 
     async def send_first(self, post: Post, names: list[str], quiet: float = SILENCE_TIMEOUT) -> SendResult | None:
         """Send the only copy. If its result comes within `quiet` seconds, it needs no task. Otherwise return None."""
@@ -66,13 +98,15 @@ class Copies:
         self.posts[task] = post
         return task
 
-    def drop_surplus(self) -> Post | None:
-        """Close and return the oldest copy if there are too many."""
-        if len(self.posts) <= MAX_COPIES:
-            return None
-        oldest = next(iter(self.posts))
-        oldest.cancel()
-        return self.posts.pop(oldest)
+    def surplus(self) -> list[Post]:
+        """Return the oldest copies if there are too many."""
+        return list(self.posts.values())[:-MAX_COPIES]
+
+    def drop(self, posts: list[Post]) -> None:
+        """Close these copies."""
+        for task in [task for task, post in self.posts.items() if post in posts]:
+            del self.posts[task]
+            task.cancel()
 
     def finished(self) -> asyncio.Task[SendResult] | None:
         """Return the task of a copy that has a result."""
@@ -80,58 +114,76 @@ class Copies:
 
     def begin_wait(self, since: float, quiet: float) -> None:
         """Let `next_result` look for another leader after `quiet` seconds. The silence began at `since`."""
-        self._since, self._quiet = since, quiet
+        self._since, self._lookup_at = since, self._now() + quiet
 
     async def next_result(
         self,
         find_leader: Callable[[str], Awaitable[str | None]],
-        on_silence: Callable[[str | None], None],
-        deadline: Callable[[], float] | None = None,
+        on_wait: Callable[[str | None], None],
+        deadline: Callable[[], float],
     ) -> tuple[Post, SendResult]:
         """Wait until a copy ends, and return it with its result.
 
         Args:
             find_leader: gets the silent node, and returns another leader or None.
-            on_silence: is called after each lookup, with the node that must get a copy now or with None.
+            on_wait: is called several times a second, with the node that must get a copy now or with None.
 
         Raises:
             TimeoutError: no copy has ended by `deadline`, which returns a time on the loop's clock.
         """
-        now = asyncio.get_running_loop().time
-
-        def time_left() -> float:
-            return math.inf if deadline is None else max(0.0, min(self.again_at, deadline()) - now())
-
-        def is_over() -> bool:
-            return deadline is not None and now() >= deadline()
-
         while (task := self.finished()) is None:
-            if self._quiet >= 0 and await self._wait(min(self._quiet, time_left())):
-                continue
-            if is_over():
+            if self._now() >= deadline():
                 raise TimeoutError
-            asked_at = now()
-            leader = await self._unless_answered(find_leader(self.node), time_left())
-            self._quiet = lookup_pause(asked_at, self._since, now())
-            if self.finished() is None and not is_over():
-                is_elsewhere = leader is not None and all(post.node != leader for post in self.posts.values())
-                on_silence((leader or self.node) if is_elsewhere or now() >= self.again_at else None)
-            elif deadline is not None and self.finished() is not None:
-                await self._wait(min(self._quiet, time_left()))
+            leader = None
+            if not self.is_moving() and (asked_at := self._now()) >= self._lookup_at:
+                self._lookup_at = next_lookup(asked_at, self._since)
+                leader = await self._unless_answered(find_leader(self.node), min(self.again_at, deadline()))
+            if self.finished() is None and self._now() < deadline():
+                on_wait(self._next_node(leader))
+                until = math.inf if self.is_moving() else min(self._lookup_at, self.again_at)
+                await self._wait(min(until, deadline(), self._now() + ASK_EVERY))
         return self.posts.pop(task), task.result()
 
-    async def _wait(self, seconds: float, *others: asyncio.Future[str | None]) -> bool:
+    def _next_node(self, leader: str | None) -> str | None:
+        """Return the node that must get a copy now, if there is one."""
+        if self.is_moving():
+            return None
+        node, now = leader or self.node, self._now()
+        is_elsewhere = all(post.node != node for post in self.posts.values())
+        # Without discovery, the other node is only a guess. It is not worth a second upload next to the first.
+        has_other_way = is_elsewhere and (self._client.cluster.discover or now >= self._arrives_at + SILENCE_TIMEOUT)
+        if not (self._has_new_address(node) or has_other_way or now >= self.again_at):
+            return None
+        self.distrust()
+        return node
+
+    def _has_new_address(self, node: str) -> bool:
+        """Return True once if the node's name leads elsewhere now. Some name servers change each answer."""
+        if self._now() < self._arrives_at + SILENCE_TIMEOUT:
+            return False
+        addresses = ask_again(node)
+        earlier = self._addresses.setdefault(node, addresses)
+        if not earlier or addresses <= earlier:
+            return False
+        earlier.clear()
+        return True
+
+    def distrust(self) -> None:
+        """Let later requests avoid the ways on which the copies are silent."""
+        for post in self.posts.values():
+            self._client.distrust(post.node, post.peer)
+
+    async def _wait(self, until: float, *others: asyncio.Future[str | None]) -> bool:
         """Wait until a copy or one of the `others` ends. Return whether a copy has."""
-        timeout = None if seconds == math.inf else seconds
         tasks: list[asyncio.Future[Any]] = [*others, *self.posts]
-        await asyncio.wait(tasks, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(tasks, timeout=max(0.0, until - self._now()), return_when=asyncio.FIRST_COMPLETED)
         return self.finished() is not None
 
-    async def _unless_answered(self, lookup: Awaitable[str | None], seconds: float) -> str | None:
+    async def _unless_answered(self, lookup: Awaitable[str | None], until: float) -> str | None:
         """Return the result of a lookup, or None once a copy has a reply. A slow lookup must not delay that reply."""
         asked = asyncio.ensure_future(lookup)
         try:
-            return asked.result() if not await self._wait(seconds, asked) and asked.done() else None
+            return asked.result() if not await self._wait(until, asked) and asked.done() else None
         finally:
             asked.cancel()
 

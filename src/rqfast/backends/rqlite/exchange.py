@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import Callable
 
-from ..._core import Batch, Program, Reply, Request, StatementTexts, merge, shortest_program
+from ..._core import Batch, Claim, Program, Reply, Request, StatementTexts, merge, shortest_program
 from ...errors import (
     DuplicateMessage,
     MalformedReply,
@@ -20,9 +20,9 @@ from ...errors import (
     Unavailable,
 )
 from ..hub.client import HubClient
-from .copies import SILENCE_TIMEOUT, Copies
+from .copies import MAX_WAIT, SILENCE_TIMEOUT, Copies
 from .http import BYTES_A_SECOND, EXECUTE, FIRST_PAUSE, deadline_in
-from .lane import MAX_WAIT, Lane
+from .lane import Lane
 from .lane_reads import read_reason, read_results
 from .post import Post
 from .replies import FOLLOW, ReplyKind, SendResult, too_large
@@ -34,6 +34,9 @@ from .window import Flight, Window
 FIRST_PATIENCE, LONGEST_PATIENCE = 2.0, 8.0
 # With fewer settlements and claims, compiling their statements takes most of the time.
 MANY_ROWS = 256
+# An upload without visible progress gets its second copy after this part of `timeout`, at the latest.
+LAST_CHANCE = 0.8
+STILL_MOVING = "the link is too slow for this much data; claim or send less at once, or raise timeout="
 
 
 class Exchange:
@@ -55,7 +58,7 @@ class Exchange:
         self._pause = FIRST_PAUSE
         # The node of the last result.
         self._node = ""
-        self.last_error: str = ""
+        self._error = ""
         lane.is_free = False
         window.add(self._flight, time.monotonic())
 
@@ -63,9 +66,22 @@ class Exchange:
     def may_be_applied(self) -> bool:
         return self._state.may_be_applied
 
+    @property
+    def last_error(self) -> str:
+        return STILL_MOVING if self._copies.is_moving() else self._error
+
+    def seconds_still(self, batch: Batch) -> float:
+        # Uploads that fail again and again lead nowhere. Nor does an endless reply, and only claims have long ones.
+        if self._state.times(Event.OPENED) > 2:
+            return math.inf
+        if self._copies.receiving() and not any(type(call) is Claim for call in batch.calls()):
+            return math.inf
+        return self._now() - self._copies.moved_at()
+
     def stop_waiting(self) -> None:
-        self._state.on(Event.ABANDONED)
-        self._copies.again_at = -math.inf
+        if not self._state.has_seen(Event.ABANDONED):
+            self._state.on(Event.ABANDONED)
+            self._copies.hurry()
         self._hub.stop_waiting(self._lane.name)
 
     def end(self) -> None:
@@ -257,17 +273,21 @@ class Exchange:
     async def _wait(self, program: Program) -> tuple[Action, SendResult]:
         """Wait until a copy ends. If all are silent, send more."""
 
-        def on_silence(node: str | None) -> None:
+        def on_wait(node: str | None) -> None:
             if node is not None:
                 self._state.on(Event.SILENCE)
                 body, names = self._encode(program)
                 self._expect_reply(self._now(), len(body))
                 self._copies.start(self._new_post(node, body), names)
-            if self._copies.drop_surplus() is not None:
-                self._state.on(Event.CLOSED)
-                self._state.on(Event.NO_RESULT)
+            self._drop(self._copies.surplus())
 
-        post, result = await self._copies.next_result(self._client.leaders.find, on_silence)
+        def deadline() -> float:
+            return -math.inf if self._state.needs_no_copy else math.inf
+
+        try:
+            post, result = await self._copies.next_result(self._client.leaders.find, on_wait, deadline)
+        except TimeoutError:
+            return Action.GIVE_UP, SendResult(ReplyKind.NOT_APPLIED)
         return self._on_result(post, result), result
 
     async def _explain(self, batch: Batch, program: Program, result: SendResult) -> RqfastError | None:
@@ -305,9 +325,11 @@ class Exchange:
                 if replies is not None:
                     return True, replies[0]
                 self._state.on(Event.ROWS_MISSING)
+            # The same rows must not cross the link twice at once.
+            self._drop(self._copies.receiving())
             replies = await read_results(self._client, program, MAX_WAIT)
         except MalformedReply as garbled:
-            self.last_error = str(garbled)
+            self._error = str(garbled)
             self._state.on(Event.NO_RESULT)
             self._window.on_no_result(self._flight)
             if self._state.is_withdrawn and not batch.has_callers:
@@ -323,7 +345,8 @@ class Exchange:
         self._lane.record(flight.number + (reply is None))
         if reply is not None:
             began = max(flight.first_at, flight.sent_at + self._window.link.trip)
-            self._size.on_reply(flight.body, time.monotonic() - began)
+            if not state.is_troubled:
+                self._size.on_reply(flight.body, time.monotonic() - began)
             return reply
         state.on(Event.GIVEN_UP)
         if refusal is not None:
@@ -365,7 +388,7 @@ class Exchange:
         lane, state, number, after = self._lane, self._state, self._flight.number, self._flight.after
         if state.may_be_applied and self._now() >= self._slow_at:
             state.on(Event.SLOW)
-        if state.is_withdrawn and state.may_be_applied:
+        if state.is_withdrawn:
             # It skips the number, or the next request would take it for the one that it follows.
             number += 1
             program = merge(lane.texts, [Request(lane.name, number)])
@@ -386,31 +409,45 @@ class Exchange:
             self._slow_at = self._now() + self._size.slow
 
     def _expect_reply(self, since: float, body: int) -> None:
-        # A large request takes the server longer, and a second copy doubles that.
-        self._copies.expect_reply(since + body / BYTES_A_SECOND)
-        if not any(map(self._state.has_seen, (Event.SLOW, Event.TOO_LARGE, Event.ROLLED_BACK))):
-            self._copies.again_at = min(self._copies.again_at, max(since, self._slow_at))
+        hidden = min(self._window.link.upload_seconds(body), LAST_CHANCE * self._client.timeout - FIRST_PATIENCE)
+        # A large request also takes the server longer, and a second copy doubles that.
+        upload = max(hidden, body / BYTES_A_SECOND)
+        self._copies.expect_reply(since, upload)
+        if not self._state.is_withdrawn:
+            slow_at = max(since + self._size.slow, self._slow_at)
+            self._copies.again_at = min(self._copies.again_at, slow_at + upload)
 
     def _new_post(self, node: str, body: bytes) -> Post:
-        self._state.on(Event.OPENED)
         post = self._client.new_post(node, EXECUTE, body)
-        if not self._copies.posts:
-            post.on_written = self._on_written
+        post.on_written = self._on_written
         return post
 
     def _on_written(self, post: Post) -> None:
-        self._window.on_sent(self._flight, post, time.monotonic())
-        self._on_sent()
+        if self._state.needs_no_copy:
+            # While this copy was connecting, its callers got the error that nothing was applied.
+            raise ConnectionAbortedError("the request was withdrawn")
+        self._state.on(Event.OPENED)
+        if len(self._copies.posts) <= 1:
+            self._window.on_sent(self._flight, post, time.monotonic())
+            self._on_sent()
+
+    def _drop(self, posts: list[Post]) -> None:
+        self._copies.drop(posts)
+        for post in posts:
+            if post.peer is not None:
+                self._state.on(Event.CLOSED)
+                self._state.on(Event.NO_RESULT)
 
     def _on_result(self, post: Post, result: SendResult) -> Action:
         self._node = post.node
-        self._state.on(Event.CLOSED)
+        if post.peer is not None:
+            self._state.on(Event.CLOSED)
         if result.kind is ReplyKind.EARLY:
             self._window.on_early(self._flight)
         elif result.kind is ReplyKind.UNKNOWN:
             self._window.on_no_result(self._flight)
         if result.kind in (ReplyKind.NOT_APPLIED, ReplyKind.UNKNOWN):
-            self.last_error = result.text
+            self._error = result.text
         return self._state.on(event_of(result))
 
 

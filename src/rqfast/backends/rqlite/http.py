@@ -17,12 +17,12 @@ from ...errors import ConfigError, MalformedReply, RqfastError, SchemaError, Sta
 from ..base import Rows
 from .aiohttp_check import check_aiohttp
 from .cluster import Cluster
-from .connector import Connector
-from .identity import NAME, Identity
+from .connector import CONNECT_TIMEOUT, Connector
+from .identity import FOREIGN, NAME, Identity
 from .leader import LeaderFinder
 from .post import Endpoint, Post, check_encoding, http_reply
 from .repeatable import FIRST_PATIENCE, TOO_SLOW, Patience, Repeatable
-from .replies import HttpReply, ReplyKind, SendResult, classify_exception, classify_reply, too_large
+from .replies import REFUSED, HttpReply, ReplyKind, SendResult, classify_exception, classify_reply, too_large
 from .timeouts import SharedTimeouts
 
 R = TypeVar("R")
@@ -36,7 +36,7 @@ READ_SNAPSHOT = "/db/query?level=linearizable&transaction"
 # Goes through the Raft log, but needs only the permission to read.
 READ_STRONG = "/db/query?level=strong"
 
-REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=2.0)
+REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
 # For the check whether the leader's address is usable.
 QUESTION_TIMEOUT = aiohttp.ClientTimeout(total=0.75, connect=0.5)
 # What a node is expected to read and apply.
@@ -84,6 +84,7 @@ class RqliteClient:
         self._auth = auth
         self._ssl = ssl
         self._lane_table = lane_table
+        self.timeout = timeout
         self._longest_pause = max(FIRST_PAUSE, PAUSE_SHARE * timeout)
         self._session: aiohttp.ClientSession | None = None
         self._connector: Connector | None = None
@@ -177,7 +178,14 @@ class RqliteClient:
         result = await self.identity.check(post.node, await self._classified(post, names), names)
         result.names = names
         self._update_cluster(post.node, result)
+        if post.peer is not None and (result.text == FOREIGN or not post.is_answered):
+            self.distrust(post.node, post.peer)
         return result
+
+    def distrust(self, node: str, peer: str | None = None) -> None:
+        """Note that a node has not answered. See `Connector.distrust`."""
+        if self._connector is not None:
+            self._connector.distrust(node, peer)
 
     async def _ping(self, node: str, path: str, timeout: aiohttp.ClientTimeout) -> SendResult:
         try:
@@ -185,18 +193,20 @@ class RqliteClient:
                 async with asyncio.timeout(timeout.total):
                     return await self._classified(post, [])
         except TimeoutError as error:
+            self.distrust(node, post.peer)
             return classify_exception(error, node)
 
     async def _classified(self, post: Post, names: list[str]) -> SendResult:
         node = post.node
         try:
             reply = await post.reply(self._endpoint(post))
-            result = classify_reply(reply, names, self._lane_table)
+            result = classify_reply(reply, names, self._lane_table, forwards=not post.path.endswith("&redirect"))
+            result.size, result.seconds = len(reply.body), reply.seconds
             result.unreachable = result.kind is ReplyKind.UNKNOWN and not (reply.by_rqlite or result.is_too_large)
         except asyncio.CancelledError:
             raise
         except Exception as error:
-            result = classify_exception(error, node)
+            result = classify_exception(error, node, is_written=post.peer is not None)
         if isinstance(result.error, ConfigError) and node not in self.cluster.seeds:
             # The user did not choose this address, and the ones in the URL may work.
             return SendResult(ReplyKind.NOT_APPLIED, result.text, unreachable=True)
@@ -215,6 +225,8 @@ class RqliteClient:
             self.leaders.pointed_away()
         elif result.kind in (ReplyKind.NOT_APPLIED, ReplyKind.UNKNOWN):
             self.cluster.lost(node)
+            if result.text == REFUSED:
+                self.leaders.refused(node)
         else:
             self.cluster.answered(node)
             if result.error is None:

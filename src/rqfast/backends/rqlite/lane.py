@@ -15,6 +15,7 @@ from ...errors import SchemaError
 from ...options import default_worker_id
 from ...sql import Statements
 from ..clock import QueueClock
+from .copies import MAX_WAIT
 from .http import EXECUTE, RqliteClient
 from .lane_reads import read_lane_numbers
 from .replies import FOLLOW
@@ -23,8 +24,6 @@ from .replies import FOLLOW
 MAX_IDLE = 6 * 3600.0
 # After this many seconds, a missing row no longer proves that a request was not applied.
 MAX_DOUBT = 23 * 3600.0
-# How long a request that is safe to repeat may take, in seconds.
-MAX_WAIT = 3600.0
 
 
 @dataclass(eq=False)

@@ -15,8 +15,9 @@ import aiohttp
 from ...call_future import cancel_tasks
 from ...errors import RqfastError, Unavailable
 from .cluster import Named
+from .connector import CONNECT_TIMEOUT
 from .identity import FOREIGN
-from .replies import HttpReply, ReplyKind, describe_error, tls_error, tls_required_error
+from .replies import REFUSED, HttpReply, ReplyKind, describe_error, tls_error, tls_required_error
 
 if TYPE_CHECKING:
     from .http import RqliteClient
@@ -36,9 +37,9 @@ IDLE_TTL_FACTOR = 1.2
 ASK_EVERY, ASK_EVERY_LATER, MAX_ELECTION_SECONDS = 0.25, 2.0, 6.0
 
 
-def lookup_pause(asked_at: float, since: float, now: float) -> float:
-    """Return the seconds until the next lookup, for a request that has been unanswered since `since`."""
-    return max(0.0, asked_at + (ASK_EVERY if now - since < MAX_ELECTION_SECONDS else ASK_EVERY_LATER) - now)
+def next_lookup(asked_at: float, since: float) -> float:
+    """Return the time of the next lookup, for a request that has been unanswered since `since`."""
+    return asked_at + (ASK_EVERY if asked_at - since < MAX_ELECTION_SECONDS else ASK_EVERY_LATER)
 
 
 class LeaderFinder:
@@ -102,6 +103,10 @@ class LeaderFinder:
         if self._cluster.discover and loop.time() >= self._learn_at:
             self._learn_at = loop.time() + ADDRESS_TTL
             self._refresh_in_background([node], None)
+
+    def refused(self, node: str) -> None:
+        """Note for error messages that a node has refused the connection of a request."""
+        self._errors[node] = REFUSED
 
     def pointed_away(self) -> None:
         """Note a redirect. The known addresses may be old, so refresh them soon."""
@@ -168,11 +173,14 @@ class LeaderFinder:
             async with asyncio.timeout(form[1]):
                 if await self._client.identity.is_foreign(node):
                     self._record_error(node, FOREIGN, None)
+                    self._client.distrust(node)
                     return None
                 if reply.status in (401, 403):
                     return await self._ask_by_query(node, suspect)
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
-            self._record_error(node, describe_error(error), tls_error(error, node))
+            # A quick lookup ends before Windows reports a refusal.
+            if not (form == QUICK_LOOKUP and isinstance(error, TimeoutError) and self._errors.get(node) == REFUSED):
+                self._record_error(node, describe_error(error), tls_error(error, node))
             return None
         named = self._cluster.learn(reply.body) if reply.status == 200 else None
         leader = None if named is None else await self._follow(named, node, suspect)
@@ -200,8 +208,12 @@ class LeaderFinder:
 
     async def _list_nodes(self, node: str, form: tuple[str, float]) -> HttpReply:
         others_within, within = form
-        async with asyncio.timeout(within):
-            return await self._client.get(node, f"/nodes?ver=2&timeout={others_within}")
+        try:
+            async with asyncio.timeout(CONNECT_TIMEOUT if form == FULL_LOOKUP else within):
+                return await self._client.get(node, f"/nodes?ver=2&timeout={others_within}")
+        except (aiohttp.ClientError, TimeoutError, OSError):
+            self._client.distrust(node)
+            raise
 
     async def _follow(self, named: Named, node: str, suspect: str | None) -> str | None:
         """Return the result of `_way_to`, and schedule the next lookup."""

@@ -19,6 +19,8 @@ MAX_SIDE_BY_SIDE = 0.3
 FIRST_RATE = 25e6
 # Until then, nothing follows this many bytes. On a slow link, each later call would wait for them.
 FIRST_BYTES = 750_000
+# And until then, an upload gets the time that it needs at this rate, because a proxy may hide its progress.
+SLOW_RATE = 100e3
 # How many large requests get their own connections after a shared one has failed.
 PIPELINING_BAN = 128
 # A queue counts as shared for this many seconds after another client has published a few messages.
@@ -74,6 +76,10 @@ class Link:
     def gap(self, is_costly: bool) -> float:
         """Return the seconds between two requests. A burst must not use up the window, nor jitter reorder them."""
         return max(self.trip * self._gap, COSTLY_GAP if is_costly else 0.0)
+
+    def upload_seconds(self, body: int) -> float:
+        """Return a generous time for a request to reach the node."""
+        return body * (3 * self._cost if self._is_measured else 1 / SLOW_RATE) if body > LARGE else 0.0
 
     def has_room(self, bodies: list[int]) -> bool:
         """Return whether another request is useful behind those with these sizes."""

@@ -7,6 +7,8 @@ and several objects again for each request, which is a large part of a lone call
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
@@ -14,10 +16,15 @@ import aiohttp
 from aiohttp.connector import Connection
 from yarl import URL
 
+from .connector import peer_of
 from .replies import HttpReply
+from .send_queue import abort, unsent_bytes
 
 if TYPE_CHECKING:
     from aiohttp.http import RawResponseMessage
+
+# Fewer bytes are no progress. Another copy would overtake a transfer that only trickles.
+MIN_PROGRESS = 1000
 
 
 def check_encoding(headers: Mapping[str, str]) -> None:
@@ -55,7 +62,9 @@ class Post:
 
     Attributes:
         behind: a request whose connection it uses, if that is still open.
-        on_written: gets the request once it is on a connection.
+        on_written: gets the request just before its first byte is written. It can raise to prevent that.
+        peer: the IP address to which it was written, or None if no byte was.
+        received: the bytes of the reply's body so far.
         is_piped: it was written before the reply to another request had come.
     """
 
@@ -65,6 +74,11 @@ class Post:
         self.behind: Post | None = None
         self.on_written: Callable[[Post], None] | None = None
         self.is_piped: bool = False
+        self.peer: str | None = None
+        self.received: int = 0
+        # The bytes that were received and that were unsent at the last progress.
+        self._mark: tuple[int, int] | None = None
+        self._head_at = math.inf
         self._body = body
         self._timeout = timeout
         self._connection: Connection | None = None
@@ -78,6 +92,19 @@ class Post:
     @property
     def is_answered(self) -> bool:
         return self._reply is not None
+
+    def has_moved(self) -> bool:
+        """Return whether the request or its reply has made progress since this last returned True."""
+        transport = None if self._connection is None else self._connection.transport
+        if transport is None or transport.is_closing():
+            return False
+        unsent = unsent_bytes(transport)
+        self._mark = self._mark or (0, unsent)
+        # With TLS, a buffer in between is hidden. So the number also rises when the system takes more.
+        if self.received - self._mark[0] + abs(unsent - self._mark[1]) < MIN_PROGRESS:
+            return False
+        self._mark = self.received, unsent
+        return True
 
     async def reply(self, endpoint: Endpoint) -> HttpReply:
         """Send the request unless that was done, and return the reply. Raises aiohttp's errors."""
@@ -98,16 +125,19 @@ class Post:
             # A proxy may send interim replies, such as "100 Continue".
             while self._response is None or self._response[0].code < 200:
                 self._response = await protocol.read()
+                self._head_at = time.monotonic()
             message, content = self._response
             check_encoding(message.headers)
             while not content.at_eof():
                 self._pieces.append(await content.readany())
+                self.received += len(self._pieces[-1])
         except aiohttp.http.HttpProcessingError as error:
             raise aiohttp.ClientPayloadError(f"the reply is not valid HTTP: {error.message!r}") from error
         if self.is_piped and message.code != 200:
             # A proxy may have mangled the request. A copy on its own connection gets the true answer.
             raise aiohttp.ClientPayloadError(f"HTTP {message.code} for a pipelined request")
         self._reply = http_reply(self.node, message.code, message.headers, b"".join(self._pieces))
+        self._reply.seconds = time.monotonic() - self._head_at
         self.close()
         return self._reply
 
@@ -131,6 +161,7 @@ class Post:
         # Before the write, after which another thread may keep the GIL. The round trip would look too short.
         if self.on_written is not None:
             self.on_written(self)
+        self.peer = peer_of(transport)
         transport.write(b"%b\r\nContent-Length: %d\r\n\r\n%b" % (endpoint.head, len(self._body), self._body))
         self._body = b""
 
@@ -150,5 +181,5 @@ class Post:
             if self._reply is not None and following is None and not transport.get_write_buffer_size():
                 connection.release()
                 return
-            transport.abort()
+            abort(transport)
         connection.close()

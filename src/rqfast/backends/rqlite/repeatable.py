@@ -88,30 +88,36 @@ class Repeatable:
         copies = self._copies
         copies.expect_reply(self._since)
         copies.begin_wait(self._since, 0.0)
+        text = NO_ANSWER
         while True:
             try:
-                _, result = await copies.next_result(self._other_leader, self._on_silence, self.deadline)
+                _, result = await copies.next_result(self._other_leader, self._on_wait, self.deadline)
             except TimeoutError:
-                return self._no_reply()
+                return self._no_reply(text)
             if result.kind is ReplyKind.APPLIED or result.error is not None or not copies.posts:
                 result.was_repeated = self._was_repeated
                 return result
-            # Look for the leader at once.
-            copies.begin_wait(self._since, -1.0)
+            text = result.text
 
-    def _no_reply(self) -> SendResult:
+    def _no_reply(self, text: str) -> SendResult:
+        if self._copies.is_moving():
+            return SendResult(ReplyKind.UNKNOWN, TOO_SLOW)
+        self._copies.distrust()
         if self._is_node_up:
             return SendResult(ReplyKind.UNKNOWN, TOO_SLOW)
         for post in self._copies.posts.values():
             self.client.cluster.lost(post.node)
-        return SendResult(ReplyKind.UNKNOWN, NO_ANSWER)
+        return SendResult(ReplyKind.UNKNOWN, text)
 
     async def _other_leader(self, node: str) -> str | None:
         if self.may_be_slow:
             self._is_node_up = await self.client.is_answering(node)
+            if not (self._is_node_up or self._was_repeated):
+                # The way to the node is silent, so the request may never have arrived.
+                self._copies.again_at = self._now()
         return None if self._is_node_up else await self.client.leaders.find(node)
 
-    def _on_silence(self, node: str | None) -> None:
+    def _on_wait(self, node: str | None) -> None:
         copies = self._copies
         if node is not None:
             if self._now() >= copies.again_at:
@@ -121,8 +127,12 @@ class Repeatable:
             if self._entry is not None:
                 self._entry.cancel()
                 self._entry = None
-            copies.drop_surplus()
-        self._end_stall()
+            copies.drop(copies.surplus())
+        if not copies.is_moving():
+            self._end_stall()
+        elif len(arriving := copies.receiving()) > 1:
+            # The replies would share a slow link. Keep that of the last copy, because the others may have stalled.
+            copies.drop(arriving[:-1])
 
     def _end_stall(self) -> None:
         """Add an entry to the Raft log if a linearizable read is late.

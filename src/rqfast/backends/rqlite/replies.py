@@ -31,9 +31,10 @@ from ...errors import (
     is_users_statement,
 )
 
+# A node says this before it forwards anything.
+_NO_LEADER = "leader not found"
 _NOT_APPLIED = (
     "not leader",
-    "leader not found",
     "leadership transfer in progress",
     "store not ready",
     "store not open",
@@ -103,7 +104,7 @@ class ReplyKind(enum.Enum):
 class HttpReply:
     """A complete HTTP reply.
 
-    `by_rqlite` is False if a load balancer or another server sent it.
+    `by_rqlite` is False if a load balancer or another server sent it. Its body took `seconds` to arrive.
     """
 
     status: int
@@ -111,6 +112,7 @@ class HttpReply:
     body: bytes
     node: str
     by_rqlite: bool
+    seconds: float = 0.0
 
 
 @dataclass(slots=True)
@@ -137,12 +139,15 @@ class SendResult:
     is_partial: bool = False
     # The names of the statements of this copy.
     names: list[str] = field(default_factory=list)
+    # The bytes of the reply's body, and how long they took to arrive.
+    size: int = 0
+    seconds: float = 0.0
 
 
-def classify_reply(reply: HttpReply, statements: list[str], lane_table: str) -> SendResult:
-    """Classify a reply to a request whose statements have these names."""
+def classify_reply(reply: HttpReply, statements: list[str], lane_table: str, forwards: bool = False) -> SendResult:
+    """Classify a reply to a request whose statements have these names. `forwards` means that the node was free to."""
     if reply.status == 200:
-        return _of_body(reply, statements, lane_table)
+        return _of_body(reply, statements, lane_table, forwards)
     text = reply.body[:500].decode("utf-8", "replace").strip()
     if title := _HTML_TITLE.search(text):
         text = title[1].removeprefix(f"{reply.status} ")
@@ -164,18 +169,27 @@ def classify_reply(reply: HttpReply, statements: list[str], lane_table: str) -> 
     # A load balancer may send such a status too, although the node applied the request.
     if reply.by_rqlite and (400 <= reply.status < 500 or "SQL rewrite: panic" in text):
         return _fatal(StatementError(f"{reply.node} refused the request: {reply.status} {text}", text))
-    if any(known in text for known in _NOT_APPLIED):
+    if _was_not_logged(text, forwards):
         return SendResult(ReplyKind.NOT_APPLIED, text)
     return SendResult(ReplyKind.UNKNOWN, f"{reply.status} {text}")
 
 
-def _of_body(reply: HttpReply, statements: list[str], lane_table: str) -> SendResult:
+def _was_not_logged(text: str, forwards: bool) -> bool:
+    """Return whether an error proves that a request is not in the log.
+
+    Since rqlite v10, a follower forwards a write again if its connection to the leader breaks (rqlite#2585). It reports
+    only the second answer, although the leader may have committed the first copy.
+    """
+    return _NO_LEADER in text or (not forwards and any(known in text for known in _NOT_APPLIED))
+
+
+def _of_body(reply: HttpReply, statements: list[str], lane_table: str, forwards: bool) -> SendResult:
     try:
         results, error = decode_reply(reply.body)
         if error is not None and error.endswith(_REFUSED_BY_COMMIT):
             return _fatal(StatementError(f"{reply.node}: {error} (commit); nothing was applied", error, "commit"))
         if error is not None:
-            kind = ReplyKind.NOT_APPLIED if any(known in error for known in _NOT_APPLIED) else ReplyKind.UNKNOWN
+            kind = ReplyKind.NOT_APPLIED if _was_not_logged(error, forwards) else ReplyKind.UNKNOWN
             return SendResult(kind, error)
         errors = slot_errors(results)
         if errors:
@@ -235,7 +249,7 @@ def describe_error(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}".rstrip(": ")
 
 
-def classify_exception(error: BaseException, node: str) -> SendResult:
+def classify_exception(error: BaseException, node: str, is_written: bool = True) -> SendResult:
     """Classify a request that got no reply."""
     text = describe_error(error)
     refused = tls_error(error, node)
@@ -246,7 +260,7 @@ def classify_exception(error: BaseException, node: str) -> SendResult:
     if isinstance(error, aiohttp.InvalidURL):
         return _fatal(ConfigError(f"{node} is not a valid URL"))
     if isinstance(error, aiohttp.ClientError | asyncio.TimeoutError | OSError):
-        return SendResult(ReplyKind.UNKNOWN, text)
+        return SendResult(ReplyKind.UNKNOWN if is_written else ReplyKind.NOT_APPLIED, text)
     raise error
 
 

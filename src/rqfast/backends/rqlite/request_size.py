@@ -19,7 +19,7 @@ class RequestSize:
     statements take. So the last full request says how much larger.
 
     Attributes:
-        slow: after how many seconds a large request is given up for smaller ones.
+        slow: after how many seconds a large request is slow. If it is also silent, it is given up for smaller ones.
         max_size: the size at which a batch is full.
     """
 
@@ -54,8 +54,8 @@ class RequestSize:
         self.fits(size, body)
 
     def on_reply(self, body: int, seconds: float) -> None:
-        """Send more if a request was far from slow. It took `seconds`, apart from the round trip."""
+        """Send less after a slow request, and more after a quick one. `seconds` excludes the round trip."""
         factor = min(5, 0.4 * self.slow / max(seconds, 1e-6))
-        if body * factor > self._carried:
-            self._carried = min(MAX_BODY, int(body * factor))
+        if body * factor > self._carried or (seconds > self.slow and body > MIN_BODY):
+            self._carried = max(MIN_BODY // 2, min(MAX_BODY, int(body * factor)))
             self._update()

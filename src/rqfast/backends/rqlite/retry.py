@@ -89,7 +89,7 @@ _REFUSED = {Known.NOT_YET: Known.REFUSED}
 _PERHAPS = dict.fromkeys(_UNDECIDED, Known.PERHAPS)
 
 RULES: Mapping[Event, Rule] = {
-    # A copy is on its way to a node or a hub. When it is closed, one of the next events gives its result.
+    # A copy is written to a node or a hub. When it is closed, one of the next events gives its result.
     Event.OPENED: Rule(_SAME, copies=1),
     Event.CLOSED: Rule(_SAME, copies=-1),
     # A copy was applied. Its rows say whether it was the request or an empty one.
@@ -153,12 +153,12 @@ class RequestState:
 
     def __init__(self) -> None:
         self._known, self._course, self._open = Known.NOT_YET, Course.SMOOTH, 0
-        self._events: set[Event] = set()
+        self._events: dict[Event, int] = {}
 
     def on(self, event: Event) -> Action:
         """Apply the rule of an event, and return what to do next."""
         known, course, action, copies = RULES[event]
-        self._events.add(event)
+        self._events[event] = self._events.get(event, 0) + 1
         self._known = known.get(self._known, self._known)
         self._course = max(self._course, course)
         self._open += copies
@@ -166,6 +166,9 @@ class RequestState:
 
     def has_seen(self, event: Event) -> bool:
         return event in self._events
+
+    def times(self, event: Event) -> int:
+        return self._events.get(event, 0)
 
     @property
     def is_applied(self) -> bool:
@@ -187,4 +190,4 @@ class RequestState:
     @property
     def needs_no_copy(self) -> bool:
         """Whether it is withdrawn, and no empty request has to take its number."""
-        return (self.has_seen(Event.ABANDONED) or self.has_seen(Event.ROLLED_BACK)) and not self.may_be_applied
+        return self._course is Course.WITHDRAWN and not self.may_be_applied

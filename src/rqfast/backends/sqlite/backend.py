@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from collections.abc import Callable, Hashable
 from contextlib import AbstractContextManager, nullcontext, suppress
@@ -40,6 +41,9 @@ class SqliteLane:
         # The request that the hub may still apply, and its batch.
         self._in_doubt: tuple[Request, Batch] | None = None
         self.may_be_applied: bool = False
+
+    def seconds_still(self, batch: Batch) -> float:
+        return math.inf
 
     def end(self) -> None:
         self.may_be_applied = False
