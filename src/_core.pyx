@@ -11,6 +11,7 @@ I/O, starts no threads and reads no clock. Sending, waiting and retrying are in 
 
 cimport cython
 from cpython.object cimport PyObject
+from cpython.pyport cimport PY_SSIZE_T_MAX
 from cpython.ref cimport Py_INCREF
 from libc.limits cimport LLONG_MAX
 from libc.math cimport INFINITY

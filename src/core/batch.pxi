@@ -52,7 +52,6 @@ cdef class Batch:
     Attributes:
         since: when the database last made progress for it, on the dispatcher's clock.
         first_passed: the number of the first call that its claims pass, because it still waits.
-        is_aside: it may well be rolled back, so later requests do not depend on it.
     """
 
     cdef readonly Py_ssize_t rows
@@ -65,6 +64,8 @@ cdef class Batch:
     cdef Py_ssize_t runs
     cdef Py_ssize_t reserved_runs
     cdef list transactions
+    # How many of them are risky.
+    cdef Py_ssize_t risky
     cdef readonly bint exclusive
     cdef readonly AdminOperation admin
     cdef set settled_seqs
@@ -76,7 +77,6 @@ cdef class Batch:
     cdef bint has_dependents
     cdef public double since
     cdef readonly long long first_passed
-    cdef readonly bint is_aside
     # The lowest number among its messages.
     cdef long long first_made
 
@@ -177,23 +177,43 @@ cdef class Batch:
             elif call.kind == IS_CLAIM:
                 (<Claim>call).ack = None
 
-    def blamed(self, error):
-        """Return the transactions that may have caused this error. The list is empty if nobody else is affected."""
+    cdef bint separate(self, error) except -1:
+        # Keep the transactions that may have caused this error apart. Return False if nobody else is affected.
         cdef Transaction one
+        cdef list others = [one for one in self.transactions if _is_risky(one)]
         cdef list guarded = [one for one in self.transactions if one.guarded]
         if self.exclusive or not guarded or len(<Transaction>guarded[0]) == self.rows:
-            return []
+            return False
         if isinstance(error, TransactionRefused):
-            found = ([one for one in guarded if one._needs_any(error.lost)]
-                     or [one for one in guarded if one._positions_of(False)])
+            blamed = [one for one in guarded if one._needs_any(error.lost)]
         elif isinstance(error, DuplicateMessage):
-            found = [one for one in guarded if not error.seqs.keys().isdisjoint(one._new_ids())]
+            blamed = [one for one in guarded if not error.seqs.keys().isdisjoint(one._new_ids())]
         elif type(error) is StatementError and error.is_users:
-            found = [one for one in guarded if error.statement in one.names]
+            blamed = [one for one in guarded if error.statement in one.names]
+            if blamed and blamed[0] in others:
+                # The later statements did not run, so they may fail too.
+                del others[others.index(blamed[0]):]
         else:
-            return []
-        # A constraint that is checked by the commit names no statement.
-        return found or [one for one in guarded if one.stream is None]
+            return False
+        if not blamed:
+            # The error names neither a lost dead letter nor the statement that a commit has refused.
+            suspects = [one for one in others if isinstance(error, TransactionRefused) and one._positions_of(False)] or others
+            blamed = suspects if len(suspects) == 1 else []
+        for one in blamed:
+            if one.stream is None:
+                one.exclusive = True
+            else:
+                # Another import has moved the position, which no request of its own would change.
+                one._fail(error)
+        others = [one for one in others if not one.exclusive]
+        for one in others:
+            # Without a limit, a caller who always fails could join and spoil each of their requests.
+            one.max_together = len(others) if blamed else (len(others) + 1) // 2
+        return bool(blamed or others)
+
+    cdef bint is_blamed(self) except -1:
+        # True if its transaction has rolled back an earlier request.
+        return self.exclusive and self._table_transaction() is None
 
     def reject_claims(self, error):
         """Fail the claims. Leases that still arrive for them are unclaimed."""
@@ -335,6 +355,7 @@ cdef class Batch:
         for publish in transaction.publishes:
             self.add_publish(publish)
         self.transactions.append(transaction)
+        self.risky += _is_risky(transaction)
         self.exclusive = transaction.exclusive
         if transaction._has_own_result():
             self.rows += 1

@@ -21,18 +21,14 @@ cdef class BatchFiller:
     A transaction is *risky* if it can roll its request back.
 
     Attributes:
-        skips_risky: the batch takes no risky transactions.
-        sets_aside: risky transactions share the batch with no other writes.
-        aside: the batch in flight that this one may overtake, or None.
+        max_risky: how many risky transactions the batch may have.
     """
 
     cdef WaitingCalls waiting
     cdef Batch batch
     cdef Py_ssize_t max_rows
     cdef Py_ssize_t max_size
-    cdef bint skips_risky
-    cdef bint sets_aside
-    cdef Batch aside
+    cdef Py_ssize_t max_risky
     cdef long long number
     # New messages end here, which leaves room for the claims.
     cdef Py_ssize_t max_new_rows
@@ -40,7 +36,7 @@ cdef class BatchFiller:
     cdef dict passed
     cdef set passed_ids
 
-    cdef Batch fill(self):
+    cdef Batch fill(self, bint skips_risky):
         global _fillings
         cdef WaitingCalls waiting = self.waiting
         cdef Batch batch = Batch()
@@ -48,14 +44,11 @@ cdef class BatchFiller:
         self.batch, self.number, self.passed, self.passed_ids = batch, _fillings, {}, set()
         batch.reserved_runs = MAX_RUNS // 2 if waiting.claims.size() else 0
         self.max_new_rows = self.max_rows - self._room_for_claims()
-        if self.aside is not None:
-            for transaction in self.aside.transactions:
-                self._pass_over(transaction)
+        self.max_risky = 0 if skips_risky else PY_SSIZE_T_MAX
         waiting.is_long = not (self._fill_from(waiting.front) and self._fill_from(waiting.backlog))
         # A message that is larger than a request may be refused, so nothing shares its fate.
         if waiting.claims.size() and not batch.exclusive and batch.size <= self.max_size:
-            if batch.acks or not batch.is_aside:
-                self._fill_claims()
+            self._fill_claims()
         return batch if batch.rows else None
 
     cdef Py_ssize_t _room_for_claims(self) except -1:
@@ -77,7 +70,7 @@ cdef class BatchFiller:
             call, count = <Operation>items[at], 1
             if _is_unwanted(call):
                 self.waiting.leave_group(call)
-            elif not self._has_room(items, at) or (is_backlog and self.batch.is_aside and not _is_risky(call)):
+            elif not self._has_room(items, at):
                 break
             elif _is_import_row(call):
                 count = self._take_chunk(items, at, kept)
@@ -147,8 +140,6 @@ cdef class BatchFiller:
 
     cdef bint _try_add(self, Operation call) except -1:
         cdef GroupState state
-        if self.batch.is_aside and not _is_risky(call):
-            return False
         if call.kind == IS_TRANSACTION:
             return self._try_add_transaction(<Transaction>call)
         if call.kind == IS_SETTLE:
@@ -197,10 +188,10 @@ cdef class BatchFiller:
         cdef Settlement settlement
         cdef Publish publish
         cdef GroupState state
-        cdef bint is_aside = self.sets_aside and _is_risky(transaction)
-        if self.skips_risky and _is_risky(transaction):
+        cdef Py_ssize_t max_risky = min(self.max_risky, transaction.max_together)
+        if _is_risky(transaction) and batch.risky >= max_risky:
             return False
-        if batch.rows and (transaction.exclusive or is_aside != batch.is_aside):
+        if batch.rows and transaction.exclusive:
             return False
         for settlement in transaction.settlements:
             state = self._state(settlement)
@@ -210,7 +201,7 @@ cdef class BatchFiller:
             if not self._takes_publish(publish):
                 return False
         batch.add_transaction(transaction)
-        batch.is_aside = is_aside
+        self.max_risky = max_risky
         for settlement in transaction.settlements:
             settlement.group_state.phase = PHASE_ACK if settlement.op == OP_ACK else PHASE_OTHER
         for publish in transaction.publishes:
@@ -230,7 +221,7 @@ cdef class BatchFiller:
                 continue
             if call.is_held or (not call.may_overtake and (self.waiting.blocked or call._names_groups())):
                 if others is None:
-                    others = Unfinished(self.passed_writes())
+                    others = Unfinished(self.waiting.writes())
                 if others._precede(call):
                     call.is_held = True
                     kept.append(call)
@@ -238,10 +229,6 @@ cdef class BatchFiller:
             if not self.batch.add_claim(call):
                 kept.append(call)
         return claims.cut(at, kept)
-
-    cdef list passed_writes(self):
-        # The writes that can take effect after this batch, apart from those behind an admin operation.
-        return self.waiting.writes() + ([] if self.aside is None else self.aside.calls())
 
 
 cdef Py_ssize_t _run_length(list items, Py_ssize_t at) except -1:

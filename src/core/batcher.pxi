@@ -4,16 +4,13 @@ cdef enum:
     # If this many callers wait and nothing is in flight, they get two requests. Then the server handles one while the
     # callers of the other run. With fewer, a second request costs more.
     MIN_HALVED = 512
-    # After a rollback, risky transactions are set aside until this many of their requests have succeeded in a row.
-    ASIDE_REQUESTS = 16
 
 
 @cython.final
 cdef class Batcher:
     """Turns operations into one sequence of batches. Each must be applied only after those that were taken before it.
 
-    If a batch is not applied, all later ones must be put back before the next one is taken. Neither rule holds for those
-    behind a batch that `is_aside`, because they have none of its groups.
+    If a batch is not applied, all later ones must be put back before the next one is taken.
 
     An admin operation has its own request, after all earlier operations have ended. Later ones wait for it.
     The operations that `streams` refuses fail before they get into a batch.
@@ -32,9 +29,12 @@ cdef class Batcher:
     cdef long long sequence
     # The error for the new messages that wait when the next batch is made.
     cdef object refusal
-    # The last batch had only risky transactions, so it is the turn of the other calls.
-    cdef bint was_risky
-    cdef int aside_requests
+    # After an exclusive batch, the calls that are not risky get one batch.
+    cdef bint was_exclusive
+    # After a rollback, they go first until a batch has ended. So a caller who always fails cannot starve them.
+    cdef bint was_rolled_back
+    # The last batch with risky transactions has failed.
+    cdef bint expects_rollback
 
     def __init__(self, Py_ssize_t max_rows, Py_ssize_t max_size, *, bint overlaps=False, Streams streams=None):
         self.max_rows = self.usual_rows = max_rows
@@ -97,6 +97,9 @@ cdef class Batcher:
         if self.refusal is not None:
             self._refuse_new()
         self._remove_refused()
+        if self.in_flight and self._will_likely_fail(self.in_flight[-1]):
+            # A batch behind it would be refused too, and its calls would have to wait for that reply.
+            return None
         while True:
             if self.calls.queued():
                 batch = self._fill()
@@ -107,25 +110,23 @@ cdef class Batcher:
             self.in_flight.append(batch)
         return batch
 
+    cdef bint _will_likely_fail(self, Batch batch) except -1:
+        return batch.is_blamed() or (self.expects_rollback and batch.risky > 0)
+
     cdef Batch _fill(self):
         cdef Batch batch
         cdef BatchFiller filler = BatchFiller.__new__(BatchFiller)
         filler.waiting, filler.max_rows, filler.max_size = self.calls, self._next_rows(), self.calls.max_size
-        for batch in self.in_flight:
-            if batch.is_aside:
-                filler.aside = batch
-        filler.sets_aside = self.aside_requests > 0
-        filler.skips_risky = self.was_risky or filler.aside is not None
-        batch = filler.fill()
-        if batch is None and self.was_risky and filler.aside is None:
-            filler.skips_risky = False
-            batch = filler.fill()
+        cdef bint skips_risky = self.was_exclusive or self.was_rolled_back
+        batch = filler.fill(skips_risky)
+        if batch is None and skips_risky:
+            batch = filler.fill(False)
         if batch is not None:
             if self.overlaps:
                 batch.sort_by_group()
-            self.was_risky = batch.exclusive or batch.is_aside
-            if batch.claim_sets and (self.waiting() or filler.aside is not None):
-                batch.first_passed = _first_made(filler.passed_writes() + self.calls.blocked)
+            self.was_exclusive = batch.exclusive
+            if batch.claim_sets and self.waiting():
+                batch.first_passed = _first_made(self.calls.writes() + self.calls.blocked)
         return batch
 
     cdef Py_ssize_t _next_rows(self) except -1:
@@ -164,7 +165,9 @@ cdef class Batcher:
                     self.calls.leave_group(<Operation>call)
             if batch.outcome is not None:
                 self.max_rows = min(self.usual_rows, 2 * self.max_rows)
-                self.aside_requests -= batch.is_aside
+            self.was_rolled_back = batch.outcome is None and batch.risky > 0
+            if batch.risky:
+                self.expects_rollback = self.was_rolled_back
             if batch.admin is not None:
                 # The calls that it has blocked go before its next step.
                 self.calls.is_operating = False
@@ -193,23 +196,16 @@ cdef class Batcher:
         self._remove_refused()
 
     def separate(self, Batch batch not None, error):
-        """Requeue a refused batch, so that each call that may have caused the error gets its own request.
+        """Requeue a refused batch, so that each call that has caused the error gets its own request.
 
+        If the error names no call, the risky transactions are sent in halves until one is left.
         Return False if that would change nothing. Then the error is for all calls of the batch.
         """
-        cdef Transaction one
-        if self.overlaps and any([_is_risky(one) for one in batch.transactions]):
-            self.aside_requests = ASIDE_REQUESTS
-        blamed = batch.blamed(error)
-        for one in blamed:
-            if one.stream is None:
-                one.exclusive = True
-            else:
-                # Another import has moved the position, which no request of its own would change.
-                one._fail(error)
-        if blamed:
-            self.put_back(batch)
-        return bool(blamed)
+        if not batch.separate(error):
+            return False
+        self.was_rolled_back = self.expects_rollback = True
+        self.put_back(batch)
+        return True
 
     def make_room(self, Batch batch not None, error):
         """Requeue a batch that did not fit on the disk, so that a smaller one follows, or one without new messages.

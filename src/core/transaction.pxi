@@ -58,9 +58,12 @@ cdef class Transaction(Operation):
     cdef readonly list notifies
     # The names of its statements in the last request.
     cdef list names
+    # The most risky transactions in its batch, including itself. A rollback lowers it.
+    cdef Py_ssize_t max_together
 
     def __cinit__(self):
         self.kind = IS_TRANSACTION
+        self.max_together = PY_SSIZE_T_MAX
 
     def __init__(self, list settlements not None, list publishes not None, list statements not None, list table_statements=None,
                  ResultReader reader=None, list notifies=None, list claims=None):

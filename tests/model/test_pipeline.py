@@ -167,9 +167,12 @@ def test_a_publish_passes_the_rows_of_an_import(play):
 
 
 def test_a_caller_who_always_fails_leaves_an_import_its_rate(play):
-    scenario = partial(Scenario, size=3000, count=1000, max_batch=8)
-    alone, disturbed = (passes(play, scenario(program=one)) for one in ("import", "failures_next_to_import"))
-    assert seconds(disturbed, "import")[0] < 1.4 * seconds(alone, "import")[0]
+    result = passes(play, Scenario(program="failures_next_to_import", size=3000, count=1000, max_batch=8))
+    [duration], failures = seconds(result, "import"), seconds(result, "publish")
+    # Release 0.2.0 takes 10.1 seconds for these rows. Half of that is too short to wait for all the failures.
+    assert duration < 10.1 / 2
+    # The failing calls do not wait for the end of the import either.
+    assert failures[4] < duration / 2
 
 
 def test_an_ack_does_not_time_out_behind_the_messages_of_its_group(play):

@@ -165,7 +165,7 @@ class World(Judge):
         for _ in range(100):
             if not one.batcher.waiting():
                 break
-            for flight in self._take(one, self.now - behind, tidy):
+            if flight := self._take(one, self.now - behind, tidy):
                 if single and fate in (ANSWERED, CRASHED):
                     flight.make_single(self.texts)
                 flight.is_stored = stored
@@ -179,7 +179,7 @@ class World(Judge):
         self._run_due_expiries()
         operating = [call for name, some in plans.items() for call in self._make(self.clients[name], some)]
         for _ in range(100):
-            flights = [one for name in plans for one in self._take(self.clients[name], self.now - behind, None)]
+            flights = [one for name in plans if (one := self._take(self.clients[name], self.now - behind, None))]
             if not flights:
                 break
             for one in flights:
@@ -213,16 +213,14 @@ class World(Judge):
             client.add(call)
         return [call for call in calls if isinstance(call, AdminOperation)]
 
-    def _take(self, client: Client, now: float, tidy: int | None) -> list[Flight]:
-        """Take the batches that can be applied next, on the lanes in turn. One that was set aside is overtaken."""
-        flights = []
+    def _take(self, client: Client, now: float, tidy: int | None) -> Flight | None:
+        """Take the next batch, on the lanes in turn."""
         client.lanes.reverse()
-        for lane in client.lanes:
-            batch = client.batcher.next_batch() if all(one.batch.is_aside for one in flights) else None
-            if batch is not None:
-                batch.cleanup_priority = tidy
-                flights.insert(0, Flight(client, lane, batch, now))
-        return flights
+        batch = client.batcher.next_batch()
+        if batch is None:
+            return None
+        batch.cleanup_priority = tidy
+        return Flight(client, client.lanes[0], batch, now)
 
     def _send(self, flight: Flight, fate: str) -> None:
         flight.number()

@@ -110,17 +110,16 @@ class Run:
         self.flight.append(batch)
 
     def end(self) -> None:
-        """Apply the first batch, or one that overtakes a batch that was set aside."""
+        """Apply the first batch."""
         if not self.flight:
             return
-        batch = self.flight.pop(self.flight[0].is_aside and len(self.flight) > 1)
+        batch = self.flight.pop(0)
         self.done += [call for call in batch.calls() if id(call) in self.made]
         self.batcher.finish(batch)
 
     def refuse(self, error: Exception) -> None:
         """Roll back the first batch, and those that depend on it."""
-        count = 1 if self.flight and self.flight[0].is_aside else len(self.flight)
-        for place in range(count):
+        for place in range(len(self.flight)):
             batch = self.flight.pop(0)
             if place or not self.batcher.separate(batch, error):
                 self.batcher.put_back(batch)

@@ -51,7 +51,7 @@ class Exchange:
         self._state = RequestState()
         self._copies = Copies(lane.client, FIRST_PATIENCE, LONGEST_PATIENCE)
         self._changed = asyncio.Event()
-        self._flight = Flight(self._state, self._changed.set, batch.is_aside, batch.new_rows < batch.rows < MANY_ROWS)
+        self._flight = Flight(self._state, self._changed.set, batch.new_rows < batch.rows < MANY_ROWS)
         self._needs_line_objects = False
         # From then on, a large request is withdrawn for smaller ones instead of being repeated.
         self._slow_at = math.inf

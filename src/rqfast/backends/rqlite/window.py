@@ -24,7 +24,6 @@ class Flight:
 
     Attributes:
         wake: is called when the requests before it have changed.
-        is_aside: no request depends on it.
         is_costly: its statements cost a node more than its rows, so two such requests are slower than one.
         after: the request that it depends on.
         lane, number: no other request that can be followed has both. The number is 0 until it is needed.
@@ -36,7 +35,6 @@ class Flight:
 
     state: RequestState
     wake: Callable[[], None]
-    is_aside: bool = False
     is_costly: bool = False
     after: Flight | None = None
     is_followed: bool = False
@@ -71,10 +69,9 @@ class Window:
     def add(self, flight: Flight, now: float) -> None:
         if not self._flights:
             flight.first_at = now
-        for earlier in reversed(self._flights):
-            if not earlier.is_aside:
-                flight.after, earlier.is_followed = earlier, True
-                break
+        else:
+            flight.after = self._flights[-1]
+            flight.after.is_followed = True
         self._flights.append(flight)
 
     def is_first(self, flight: Flight) -> bool:
