@@ -82,7 +82,7 @@ jobs:
         with:
           python-version: "3.13"
       - run: python -m pip install ".[cli,test]"
-      - run: python -m pytest tests/model/test_model.py tests/model/test_hub.py tests/model/test_pipeline.py tests/simulation -n auto
+      - run: python -m pytest tests/model/test_model.py tests/model/test_hub.py tests/model/test_pipeline.py tests/model/test_link.py tests/simulation -n auto
         env:
           RQFAST_MODEL_STEPS: "1000000"
           RQFAST_SIMULATIONS: "500"

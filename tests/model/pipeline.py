@@ -23,17 +23,20 @@ import aiohttp
 
 import rqfast
 from rqfast.dispatch.producers.outgoing import Wait
-from tests.model.producers import LOGS, Producers, check
-from tests.support.network import EPOCH, FAULTS, HOSTS, PROXIES, Loop, Network
+from tests.model.producers import LOGS, Producers
+from tests.support.network import EPOCH, FAULTS, PROXIES, Loop, Network
 
 PROGRAMS = ("publish", "soon", "many", "import")
-# Programs that have not ended after this many virtual seconds hang.
-MAX_SECONDS = 1000
 
 
 @dataclass
 class Scenario:
     """The settings of one run. Times are in seconds."""
+
+    network_class = Network
+    producers_class = Producers
+    # Programs that have not ended after this many virtual seconds hang.
+    max_seconds = 1000
 
     seed: int = 0
     program: str = "many"  # One of PROGRAMS, or a method of Producers such as "mixed".
@@ -104,13 +107,14 @@ def random_scenario(seed):
 
 async def _run(loop, network, scenario, result):
     options = {name: getattr(scenario, name) for name in ("max_batch", "timeout", "discover")}
-    url = "http://" + ",".join(f"{host}:4001" for host in HOSTS)
-    queue = await rqfast.connect_async(url, queue="q", hub=False, dedup_window=10 * MAX_SECONDS, **options)
+    queue = await rqfast.connect_async(
+        network.url, queue="q", hub=False, dedup_window=10 * scenario.max_seconds, **options
+    )
     for _ in range(scenario.warm_up):
         await queue.publish("warm-up", 0)
     network.sql.executescript(LOGS)
     network.is_counting, began = True, loop.now
-    producers = Producers(queue, scenario, random.Random(f"calls {scenario.seed}"), result)
+    producers = scenario.producers_class(queue, scenario, random.Random(f"calls {scenario.seed}"), result)
     program = producers.steady if scenario.program in PROGRAMS else getattr(producers, scenario.program)
 
     async def run_programs():
@@ -123,12 +127,12 @@ async def _run(loop, network, scenario, result):
         result.duration = loop.now - began
         await producers.close()
 
-    done, _ = await asyncio.wait([loop.create_task(run_programs())], timeout=MAX_SECONDS)
+    done, _ = await asyncio.wait([loop.create_task(run_programs())], timeout=scenario.max_seconds)
     if done:
         done.pop().result()
         # Let all late copies arrive.
-        await asyncio.sleep(MAX_SECONDS)
-        result.broken += check(producers.calls, network.sql, scenario, result.faults)
+        await asyncio.sleep(scenario.max_seconds)
+        result.broken += producers.check(network.sql)
     else:
         result.broken.append(f"hangs: {[call for call in producers.calls if call.ended == float('inf')]}")
     servers = {connection.task for connection in network.connections}
@@ -166,8 +170,9 @@ def play(scenario):
         # The collector would run finalizers at other moments in each run.
         gc.disable()
         stack.callback(gc.enable)
-        loop.network = network = Network(loop, scenario, random.Random(f"network {scenario.seed}"), result)
-        stack.callback(network.database.close)
+        dice = random.Random(f"network {scenario.seed}")
+        loop.network = network = scenario.network_class(loop, scenario, dice, result)
+        stack.callback(network.close)
         loop.run_until_complete(_run(loop, network, scenario, result))
         gc.collect(0)
     for record in log.buffer:
@@ -178,11 +183,11 @@ def play(scenario):
     return result
 
 
-def main(seeds):
+def main(seeds, scenario_of=random_scenario):
     first, _, end = seeds.partition(":")
     failures = 0
     for seed in range(int(first), int(end or int(first) + 1)):
-        result = play(scenario := random_scenario(seed))
+        result = play(scenario := scenario_of(seed))
         if not end:
             print(*result.trace, scenario, result, sep="\n")
         if result.broken:

@@ -156,6 +156,9 @@ class Producers:
         self.is_closing = True
         return self.start("close", [], lambda _: self.queue.close())
 
+    def check(self, sql):
+        return check(self.calls, sql, self.scenario, self.result.faults)
+
     async def steady(self):
         """Publish to one group, so that a full request is ready every seventh of a round trip."""
         scenario, flaws = self.scenario, self.scenario.flaws

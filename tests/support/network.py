@@ -69,14 +69,12 @@ class Loop(asyncio.BaseEventLoop):
         self.now += max(seconds, 1e-5)
 
     async def sock_connect(self, sock, address):
-        await asyncio.sleep(self.network.scenario.round_trip)
-        if self.network.state(address[0]) == "dead":
-            raise ConnectionRefusedError(111, "Connection refused")
+        await self.network.handshake(address[0])
         self._peers[sock] = address[0]
 
     async def create_connection(self, factory, *, sock, **_):
         sock.close()
-        connection = Connection(self.network, self._peers.pop(sock), factory())
+        connection = self.network.accept(self._peers.pop(sock), factory())
         return connection, connection.protocol
 
 
@@ -130,7 +128,14 @@ class Connection(asyncio.Transport):
             request = Request(head.split()[1].decode(), rest[:length], now, now + self.network.one_way())
             self.unanswered.append(request)
             self.network.count(self, request)
-            self._requests.put_nowait(request)
+            self._upload(request, len(head) + 4 + length)
+
+    def _upload(self, request, size):
+        self._requests.put_nowait(request)
+
+    def _download(self, reply):
+        self.unanswered.pop(0)
+        self.protocol.data_received(reply)
 
     def cut(self):
         self._deliver(self.close)
@@ -141,9 +146,8 @@ class Connection(asyncio.Transport):
 
     def _receive(self, status, headers="", content=b""):
         if not self._is_closed:
-            self.unanswered.pop(0)
             head = f"HTTP/1.1 {status} Status\r\n{headers}Content-Length: {len(content)}\r\n\r\n"
-            self.protocol.data_received(head.encode() + content)
+            self._download(head.encode() + content)
 
     async def _serve(self):
         network, proxy, busy_until = self.network, self.network.scenario.proxy, 0.0
@@ -183,6 +187,8 @@ class Connection(asyncio.Transport):
 class Network:
     """The nodes and their database. Faults and figures begin when `is_counting` is set."""
 
+    urls, seeds = URLS, HOSTS
+
     def __init__(self, loop, scenario, dice, result):
         self.loop, self.scenario, self.dice, self.result = loop, scenario, dice, result
         self.connections, self.copies, self.is_counting = [], [], False
@@ -195,6 +201,21 @@ class Network:
         self.database._shapes.of = partial(_shape_of, self.database._shapes.of)
         self.sql = self.database._writer
         self.sql.create_function("sent_at", 0, lambda: EPOCH + self._sent)
+
+    @property
+    def url(self):
+        return "http://" + ",".join(self.urls[host].removeprefix("http://") for host in self.seeds)
+
+    def close(self):
+        self.database.close()
+
+    async def handshake(self, address):
+        await asyncio.sleep(self.scenario.round_trip)
+        if self.state(address) == "dead":
+            raise ConnectionRefusedError(111, "Connection refused")
+
+    def accept(self, address, protocol):
+        return Connection(self, address, protocol)
 
     def one_way(self):
         return self.scenario.round_trip * (0.5 + self.scenario.jitter * self.dice.random())
@@ -247,7 +268,9 @@ class Network:
         leader = self.leader if self.loop.now >= self._elected_at and self.leader in reachable else None
         needs_leader = options.given.get("level") != "none"
         if path == "/nodes":
-            nodes = [{"id": n, "api_addr": URLS[n], "leader": n == leader, "reachable": n in reachable} for n in HOSTS]
+            nodes = [
+                {"id": n, "api_addr": self.urls[n], "leader": n == leader, "reachable": n in reachable} for n in HOSTS
+            ]
             content = replies.dump({"nodes": nodes})
         elif path == "/status":
             report = Node(f"{host}:4001", ":memory:").status(self.database.index)
@@ -262,7 +285,7 @@ class Network:
         elif needs_leader and leader is None:
             status, content = 503, b"leader not found\n"
         elif needs_leader and leader != host and "redirect" in options:
-            status, content, headers = 301, b"", f"{headers}Location: {URLS[leader]}{request.path}\r\n"
+            status, content, headers = 301, b"", f"{headers}Location: {self.urls[leader]}{request.path}\r\n"
         else:
             content = self._run(path, options, request)
         errors = b"".join(re.findall(rb'"error":"(.*?)"', content)).decode()
