@@ -10,6 +10,7 @@ import asyncio
 import collections
 import contextlib
 import enum
+import json
 import re
 import ssl
 import threading
@@ -278,6 +279,17 @@ class Proxy:
         made = Rule(self, Fault.REWRITE, match, times.get("count", 1), times.get("skip", 0))
         made.change = change
         return self._add(made)
+
+    def repeat_as_follower(self, error: str) -> Rule:
+        """Deliver the next write that a follower may forward, but report `error` as the answer to its second copy.
+
+        Later requests find no leader until `clear()`.
+        """
+        body = json.dumps({"results": [], "error": error}).encode()
+        rule = self.rewrite(lambda _: body, lambda exchange: is_write(exchange) and "redirect" not in exchange.path)
+        headers = [("X-Rqlite-Version", "10")]
+        self.answer(503, b"leader not found\n", lambda _: bool(rule.hits), headers=headers, count=None)
+        return rule
 
     def hold_request(self, match: Match = is_write, **times: Unpack[Times]) -> Rule:
         """Cut the client off and keep the request until `rule.deliver()` sends it late."""
