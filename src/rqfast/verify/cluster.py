@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -16,8 +17,9 @@ from .report import NodeState
 
 # Limits each call to a cluster, in seconds.
 CALL_TIMEOUT = 4.0
-# How long one node may take to report its state, and all of them together, in seconds.
-NODE_TIMEOUT, TOTAL_TIMEOUT = 1.2, 3.5
+# How long one node may take to report its state, and all of them together, in seconds. Windows needs two seconds to
+# report that a node is down.
+NODE_TIMEOUT, TOTAL_TIMEOUT = (3.0, 8.0) if os.name == "nt" else (1.2, 3.5)
 
 
 @dataclass(frozen=True, slots=True)

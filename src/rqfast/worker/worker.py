@@ -55,7 +55,7 @@ TABLES_ONLY = "inbox"
 CANCEL_TIMEOUT = 0.3
 
 # After how many seconds a worker logs that it is still connecting.
-LOG_AFTER = 2.0
+LOG_AFTER = 3.5
 
 
 class Worker(OldWorker):
