@@ -62,7 +62,7 @@ class LinkPrograms(Producers):
         return self.start("connect", [], lambda _: self.loop.create_task(self._other_client([])))
 
     async def _other_client(self, rows):
-        options = {"queue": "q", "hub": False, "discover": self.scenario.discover, "connect_retries": 1}
+        options = {"queue": "q", "hub": False, "discover": self.scenario.discover}
         async with rqfast.connect_async(self.network.url, **options) as queue:
             await asyncio.gather(*(queue.publish(*row, key="key") for row in rows))
 
