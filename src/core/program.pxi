@@ -291,7 +291,11 @@ cdef class Program(StatementList):
             reads.append((self.dedup_slot, [self.texts.texts[DEDUP_SEQS_AGAIN], self.dedup_ids]))
         for slot, sets in self.claim_slots:
             one = sets[0]
-            reads.append((slot, [self.texts.texts[RUN_READ if one.run else CLAIM_READ], one.token]))
+            if one.claims and all([(<Claim>claim)._is_abandoned() for claim in one.claims]):
+                read = RUN_READ_BARE if one.run else CLAIM_READ_BARE
+            else:
+                read = RUN_READ if one.run else CLAIM_READ
+            reads.append((slot, [self.texts.texts[read], one.token]))
         return reads
 
     def general_slots(self, list slots not None, list results not None):

@@ -65,6 +65,20 @@ def test_a_slow_claim_crosses_the_link_once(proxy, relay_to, connect, direct):
         assert 1 < (relay.down.carried - before) / len(event) < 1.1
 
 
+@pytest.mark.parametrize(("call", "groups"), [("claim_many", "abc"), ("claim_run", "aaa")])
+def test_a_claim_that_times_out_returns_its_messages_without_their_events(
+    proxy, relay_to, connect, direct, call, groups
+):
+    relay, event = relay_to(proxy, down=50_000), "x" * 400_000
+    direct.publish_many((group, event) for group in groups)
+    with connect(relay.url, timeout=4) as queue:
+        with pytest.raises(rqfast.OutcomeUnknown, match="the link is too slow"):
+            getattr(queue, call)(limit=3, visibility=600)
+        leases = getattr(direct, call)(limit=3, wait=60)
+    assert [(lease.event, lease.attempt) for lease in leases] == [(event, 1)] * 3
+    assert sum(len(exchange.reply) > len(event) for exchange in proxy.exchanges) == 1
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="relies on the socket buffers of Linux")
 def test_an_upload_that_moves_only_in_the_kernel_crosses_the_link_once(proxy, relay_to, connect, direct, monkeypatch):
     relay, event, taken = relay_to(proxy, up=20_000), "x" * 120_000, []

@@ -35,7 +35,7 @@ NAMES |= {for_prefix(text, '["a/"]'): name for name, text in STATEMENTS.queue.it
 
 # The next statements are known to grow. docs/guarantees.md says when they matter.
 # These read all leased and parked messages. They do so only after a lost reply, or after a minute without a write.
-READ_LOCKED = {"claim_read", "run_read", "other_time"}
+READ_LOCKED = {"claim_read", "claim_read_bare", "run_read", "run_read_bare", "other_time"}
 MANY_LOCKED = {"running", "just expired", "retrying", "retrying under a limit", "many full limits"}
 # SQLite scans a joined table if the statistics show one row, until a client removes them.
 JOIN_MESSAGES = {"dead_insert", "settle_apply", "run_ack_verdict"}

@@ -151,7 +151,15 @@ def test_rows_of_a_read_are_never_asked_of_a_write(queue: str | None) -> None:
     everything = statements.queue | statements.operate
     assert set(everything) >= RETURNING - {"table_outcome"}
     reads = {name for name in STATEMENTS if everything[name].startswith("SELECT ")}
-    assert reads == {"claim_read", "run_read", "dedup_seqs_again", "outcome_again", "single_outcome"}
+    assert reads == {
+        "claim_read",
+        "claim_read_bare",
+        "run_read",
+        "run_read_bare",
+        "dedup_seqs_again",
+        "outcome_again",
+        "single_outcome",
+    }
 
 
 def outside_brackets(text: str) -> str:
@@ -288,7 +296,7 @@ def reads_all(statements: Statements, text: str, detail: str) -> bool:
 # Therefore statistics are removed as well (tests/contract/test_statistics.py).
 ONE_ROW = {"dead_insert", "settle_apply", "run_ack_verdict"}
 # These run again after a lost reply. They scan only the leased messages, not the queue.
-READ_AGAIN = {"claim_read", "run_read"}
+READ_AGAIN = {"claim_read", "claim_read_bare", "run_read", "run_read_bare"}
 
 # These sort only the messages of a run, or the request's own rows.
 SORT_A_RUN = {"run_ack_verdict", "run_rest", "publish_waiting", "claim_surplus", "claim_surplus_refund"}

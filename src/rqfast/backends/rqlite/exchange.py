@@ -20,7 +20,7 @@ from ...errors import (
     Unavailable,
 )
 from ..hub.client import HubClient
-from .copies import MAX_WAIT, SILENCE_TIMEOUT, Copies
+from .copies import MAX_COPIES, MAX_WAIT, SILENCE_TIMEOUT, Copies
 from .http import BYTES_A_SECOND, EXECUTE, FIRST_PAUSE, deadline_in
 from .lane import Lane
 from .lane_reads import read_reason, read_results
@@ -72,7 +72,7 @@ class Exchange:
 
     def seconds_still(self, batch: Batch) -> float:
         # Uploads that fail again and again lead nowhere. Nor does an endless reply, and only claims have long ones.
-        if self._state.times(Event.OPENED) > 2:
+        if self._state.times(Event.OPENED) > MAX_COPIES:
             return math.inf
         if self._copies.receiving() and not any(type(call) is Claim for call in batch.calls()):
             return math.inf

@@ -128,14 +128,26 @@ ON CONFLICT(seq) DO UPDATE SET locked_by=excluded.locked_by, lock_expiry=exclude
     WHERE excluded.locked_by>''  -- Skip heads for which no token is left.
 RETURNING {claimed},expires,locked_by
 
--- name: claim_read
--- parameters: token
--- The messages of a claim, read after a lost reply.
-SELECT {fields(m.)},m.attempts,m.lock_expiry,max(g.priority,0),g.turn,m.expires
+-- fragment: claim_rows
+SELECT {x},m.attempts,m.lock_expiry,max(g.priority,0),g.turn,m.expires
 FROM {messages} m INDEXED BY {m_lock}
 LEFT JOIN {groups} g INDEXED BY {g_key} ON g.group_id=m.group_id
 WHERE m.locked_by IS NOT NULL AND m.locked_by=:token
 ORDER BY m.seq
+
+-- name: claim_read
+-- parameters: token
+-- The messages of a claim, read after a lost reply.
+{claim_rows({fields(m.)})}
+
+-- fragment: bare_fields
+-- The fields of the message m without its event and headers, which are not needed to unclaim it.
+m.seq,m.group_id,'',m.rank,NULL,m.published_at,m."key"
+
+-- name: claim_read_bare
+-- parameters: token
+-- The same if no caller waits. The events may have been too large for the link, and later calls would wait for them.
+{claim_rows({bare_fields})}
 
 -- name: tidy
 -- Remove blocked groups from the index of claimable ones, some at a time. Sent after a claim that found too little.

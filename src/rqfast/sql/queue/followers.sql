@@ -87,11 +87,9 @@ RETURNING json_array({small_fields()},{claimed_priority},{turn}),event,published
 -- because its clients may be older ones.
 DELETE FROM {claimed_runs} AND (needs_leases OR seqs='[]' OR :always OR (SELECT keep FROM {state}) IS NOT NULL)
 
--- name: run_read
--- parameters: token
+-- fragment: run_rows
 -- short: claimed=c unleased=u
--- The messages of the runs of a claim, read after a lost reply. A run is missing if its group was claimed from again.
-SELECT {fields(m.)},m.attempts+unleased,until,max(g.priority,0),g.turn,m.due,m.expires
+SELECT {x},m.attempts+unleased,until,max(g.priority,0),g.turn,m.due,m.expires
 FROM (
     SELECT seq,locked_by token,lock_expiry until,0 unleased FROM {messages} INDEXED BY {m_lock}
     WHERE locked_by IS NOT NULL AND {of_claim(locked_by)}
@@ -102,6 +100,16 @@ FROM (
 CROSS JOIN {messages} m INDEXED BY {m_head} ON m.seq=claimed.seq
     AND (m.group_id,m.rank,m.due)=(SELECT group_id,rank,due FROM {messages} WHERE seq=claimed.seq)
 CROSS JOIN {groups} g INDEXED BY {g_key} ON g.group_id=m.group_id AND token GLOB '*+'||g.turn
+
+-- name: run_read
+-- parameters: token
+-- The messages of the runs of a claim, read after a lost reply. A run is missing if its group was claimed from again.
+{run_rows({fields(m.)})}
+
+-- name: run_read_bare
+-- parameters: token
+-- The same if no caller waits. See claim_read_bare.
+{run_rows({bare_fields})}
 
 -- name: run_leases
 -- parameters: tokens
