@@ -67,6 +67,8 @@ cdef class Lease:
     cdef object _headers
     cdef object _event
     cdef bint _decoded
+    # A `Worker` has claimed it, so its settlements get `has_grace`.
+    cdef bint _is_workers
     cdef object _decode
     cdef object _clock
     cdef str _worker

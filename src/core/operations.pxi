@@ -175,6 +175,7 @@ cdef class Operation:
     `future` is None if nobody waits, as for an unclaim. In a `ResultList`, the result goes to position `pos`.
     If `deadline` is -inf, the timeout starts when the clock is next read. A call of a `stream` has none.
     `made` is its number among all operations of the process. `is_sent` is True while it is in a batch.
+    With `has_grace`, it outlasts its deadline while the requests make progress, as a message does.
     """
 
     cdef public object future
@@ -186,7 +187,7 @@ cdef class Operation:
     cdef bint is_resolved
     cdef long long sequence
     cdef bint in_transaction
-    cdef bint is_behind_messages
+    cdef public bint has_grace
     cdef Stream stream
     cdef readonly long long made
     cdef readonly bint is_sent
@@ -262,7 +263,7 @@ cdef class Operation:
     cdef bint _is_late(self, double now, double grace) except -1:
         # No message is late before `grace`, because the time that it waits for others does not count.
         cdef bint is_due = self.deadline <= now or self._is_given_up()
-        return is_due and (grace <= now or not (self.stream is not None or self.is_behind_messages or self._only_publishes()))
+        return is_due and (grace <= now or not (self.stream is not None or self.has_grace or self._only_publishes()))
 
     cdef bint _only_publishes(self) except -1:
         return self.kind == IS_PUBLISH
@@ -379,6 +380,7 @@ cdef class Settlement(Operation):
         self.argument = argument
         self.error = error
         self.uncounted = uncounted
+        self.has_grace = lease._is_workers
 
     def attach_claim(self, Claim claim not None):
         """Run `claim` in the same transaction, and only if the lease of this settlement is not lost."""
@@ -441,7 +443,9 @@ cdef class Claim(Operation):
     With `is_ahead`, it may leave large events in the queue. See sql/queue/ahead.sql. `ahead_of` is how many messages its
     worker's claims in flight ask for. They share the limits on bytes.
 
-    With `is_held`, it waits for the earlier calls for its groups. With `may_overtake`, it never does.
+    With `is_held`, it waits for the earlier calls for its groups. With `may_overtake`, only `hold_worker_claims` sets that.
+
+    With `is_workers`, the settlements of its leases get `has_grace`, because they may wait behind a later claim.
     """
 
     cdef readonly str worker
@@ -461,6 +465,7 @@ cdef class Claim(Operation):
     cdef public Py_ssize_t ahead_of
     cdef public bint applied
     cdef public bint may_overtake
+    cdef public bint is_workers
     cdef bint is_held
     cdef readonly Settlement ack
     cdef bint ack_lost
@@ -503,10 +508,14 @@ cdef class Claim(Operation):
 
     cdef bint _is_late(self, double now, double grace) except -1:
         # The time that it waits for messages does not count while they make progress.
-        return self.deadline <= now and (grace <= now or not (self.is_held or self.is_behind_messages))
+        return self.deadline <= now and (grace <= now or not (self.is_held or self.has_grace))
 
     cdef int _succeed(self, object value) except -1:
+        cdef Lease lease
         self.ack = None
+        if self.is_workers:
+            for lease in value:
+                lease._is_workers = True
         return Operation._succeed(self, value)
 
     cdef int _fail(self, object error) except -1:

@@ -185,5 +185,6 @@ cdef Settlement _acknowledgement(Lease lease):
     cdef Settlement call = Settlement.__new__(Settlement)
     call.lease = lease
     call.op = OP_ACK
+    call.has_grace = lease._is_workers
     call.argument = 0.0
     return call

@@ -77,9 +77,10 @@ cdef class Transaction(Operation):
         self.reader = reader
         self.notifies = notifies or []
         self.guarded = bool(statements) or len(settlements) > 1
-        self.exclusive = reader is not None
+        self.exclusive = self.has_grace = reader is not None
         for settlement in settlements:
             settlement.in_transaction = True
+            self.has_grace |= settlement.has_grace
             self.size += settlement._size()
         for publish in publishes:
             publish.in_transaction = True

@@ -54,6 +54,15 @@ cdef class Unfinished:
         return any([self.first_of_group.get(group, LLONG_MAX) < claim.made for group in groups])
 
 
+def hold_worker_claims(Batcher batcher not None):
+    """Let the waiting claims of workers follow all calls for their groups so far."""
+    cdef Claim claim
+    for claim in batcher.calls.claims.to_list():
+        if claim.is_workers:
+            claim.follow_all()
+            claim.is_held = True
+
+
 cdef long long _first_made(list calls) except -1:
     # Like `Unfinished`, but without the groups, so that it is quick enough for each batch.
     cdef Operation call

@@ -87,7 +87,7 @@ cdef class WaitingCalls:
 
     cdef int count_backlog(self, Operation call, int change) except -1:
         if call.kind != IS_PUBLISH:
-            call.is_behind_messages = call._awaited().is_behind_messages = True
+            call.has_grace = call._awaited().has_grace = True
         if call.kind == IS_TRANSACTION:
             for part in _parts(call):
                 self.count_backlog(part, change)

@@ -144,6 +144,10 @@ class Backend(Protocol):
     def prepare_statement(self, statement: list[Any]) -> list[Any]:
         """Convert a checked statement of the user, `[text, *parameters]`, to the form that this database takes."""
 
+    def download_since(self, moment: float) -> float:
+        """Return the longest time that a reply has spent on a slow link since this monotonic time, or 0."""
+        return 0.0
+
     def give_way(self) -> None:
         """Release the GIL for a moment if a request needs it. Quick handlers would keep it until they are all done."""
         return

@@ -35,6 +35,7 @@ from .._core import (
     Transaction,
     Unfinished,
     collect_results,
+    hold_worker_claims,
     note_fork,
     one_per_run,
     unclaim,
@@ -86,6 +87,7 @@ class Dispatcher:
         self._serves_threads = outgoing is not None
         self.timeout: float = backend.timeout
         self._backend = backend
+        self.download_since: Callable[[float], float] = backend.download_since
         self._steps = ClaimSteps(
             backend.statements, backend.clock, backend.prepare_statement, options.max_poll, backend.is_replicated
         )
@@ -121,6 +123,10 @@ class Dispatcher:
         self._deadlines = Deadlines(backend, self._batcher, self.outgoing, self._in_flight)
         self._expiry_timer: asyncio.TimerHandle | None = None
         self._pause_timer: asyncio.TimerHandle | None = None
+        # The batches that were in flight when stale leases arrived. Theirs may have ended by now, so nothing follows
+        # them. Otherwise a claim would take the messages that are still on their way.
+        self._stale_batches: set[Batch] = set()
+        self._refreshing: set[Claim] = set()
         self._has_sent_later = False
         self._cleanup_priority: int | None = None
         self._background_tasks: set[asyncio.Task[None]] = set()
@@ -273,7 +279,7 @@ class Dispatcher:
 
     async def unclaim(self, leases: list[Any], until: float | None = None) -> None:
         """Return leases without counting the attempt. Wait until that is done, or until this monotonic time."""
-        await self._run_settlements([unclaim(lease) for lease in one_per_run(leases)], until)
+        await _are_accepted(self._start_settlements([unclaim(lease) for lease in one_per_run(leases)], until))
 
     def unclaim_soon(self, leases: list[Lease[Any]]) -> None:
         """Return leases that no caller received. Futures are collected in any thread, so this works in any thread."""
@@ -409,6 +415,9 @@ class Dispatcher:
         if not self._batcher.waiting() or (self._in_flight and not self._has_room()):
             return None
         self._batcher.max_size = self._backend.max_request_size
+        if self._refreshing:
+            # The extensions may need several requests, and a claim in between would take the leases that have ended.
+            hold_worker_claims(self._batcher)
         batch = self._batcher.next_batch()
         if batch is None:
             return None
@@ -420,7 +429,7 @@ class Dispatcher:
 
     def _has_room(self) -> bool:
         """Return whether a batch may follow those in flight. If that is only a matter of time, try again then."""
-        pause = self._backend.pause() if self._pause_timer is None else math.inf
+        pause = self._backend.pause() if self._pause_timer is None and not self._stale_batches else math.inf
         if 0 < pause < math.inf:
             self._pause_timer = asyncio.get_running_loop().call_later(max(pause, MIN_PAUSE), self._after_pause)
         return not pause
@@ -526,6 +535,7 @@ class Dispatcher:
 
     def _finish(self, batch: Batch) -> None:
         self._batcher.finish(batch)
+        self._stale_batches.discard(batch)
         self._in_flight.pop(batch)[0].end()
         if self._pause_timer is not None:
             self._pause_timer.cancel()
@@ -562,7 +572,8 @@ class Dispatcher:
             for lease in one_per_run(summary.to_unclaim):
                 self._batcher.add(unclaim(lease))
         for claim, leases in summary.stale_leases:
-            self._run_in_background(self._refresh_leases(claim, leases))
+            self._stale_batches.update(self._in_flight)
+            self._refresh_leases(claim, leases)
         if summary.empty_claims:
             self.waiting_claims.on_empty(summary.empty_claims)
         if summary.published_priority is not None and summary.published_priority >= 0:
@@ -584,36 +595,45 @@ class Dispatcher:
                 if claim.ack is not None:  # not yet rejected by a time-out or by close()
                     claim.reject(claim.ack.lost())
 
-    async def _refresh_leases(self, claim: Any, leases: list[Any]) -> None:
-        """Extend leases that aged while a request was retried, then give them to the caller."""
+    def _refresh_leases(self, claim: Any, leases: list[Any]) -> None:
+        """Extend leases that aged on their way, then give them to the caller."""
+        # A claim that may overtake is not a call of the user, so it has no deadline to keep.
+        until = None if claim.may_overtake else self.set_call_deadline(claim)
+        self._refreshing.add(claim)
+        extending = self._start_settlements(extensions(claim, leases), until)
+        self._run_in_background(self._resolve_extended(claim, leases, extending))
+
+    async def _resolve_extended(self, claim: Any, leases: list[Any], extending: list[Future[Any]]) -> None:
+        began = time.monotonic()
         try:
-            accepted = await self._run_settlements(extensions(claim, leases), self.set_call_deadline(claim))
+            accepted = await _are_accepted(extending)
         except BaseException:
             claim.reject(Closed("this transport was closed while a claim was in flight"))
             raise
+        finally:
+            self._refreshing.discard(claim)
         good = extended(leases, accepted)
         if claim.is_abandoned:
             for lease in one_per_run(good):
                 self.start(unclaim(lease))
-        elif good:
+        elif good and self.download_since(began) > claim.visibility / 2:
+            # The extension has waited for the reply to another claim.
+            self._refresh_leases(claim, good)
+        elif good or claim.is_workers:
+            # A worker that has lost them all must choose the size of its next claim again.
             claim.resolve(good if claim.wants_list else good[0])
         else:
             claim.applied, claim.has_polled = True, True
             self.waiting_claims.on_empty([claim])
 
-    async def _run_settlements(self, settlements: list[Settlement], until: float | None) -> list[bool]:
-        """Run settlements that no caller asked for. Return for each whether it was accepted."""
+    def _start_settlements(self, settlements: list[Settlement], until: float | None) -> list[Future[Any]]:
+        """Start settlements that no caller asked for, and return their futures."""
         assert self._loop is not None
         for settlement in settlements:
             settlement.future = self._loop.create_future()
             settlement.deadline = time.monotonic() + self.timeout if until is None else until
             self.start(settlement)
-        if settlements:
-            # Do not await the futures themselves: if this task is cancelled, they must still be sent.
-            await asyncio.wait([settlement.future for settlement in settlements])
-        return [
-            not settlement.future.cancelled() and settlement.future.exception() is None for settlement in settlements
-        ]
+        return [settlement.future for settlement in settlements]
 
     # -- time-outs ------------------------------------------------------------------------------------------
 
@@ -748,3 +768,11 @@ class Dispatcher:
             else:
                 removed.append(operation)
         return removed
+
+
+async def _are_accepted(futures: list[Future[Any]]) -> list[bool]:
+    """Wait for settlements, and return for each whether it was accepted."""
+    if futures:
+        # Do not await the futures themselves: if this task is cancelled, they must still be sent.
+        await asyncio.wait(futures)
+    return [not future.cancelled() and future.exception() is None for future in futures]

@@ -52,6 +52,7 @@ class WorkerApi:
         end_wait: lets a claim return nothing instead of waiting.
         unclaim_soon: unclaims leases in the background.
         has_failed_since: returns whether a call has met an outage since a monotonic time.
+        download_since: returns the seconds of the longest slow download since a monotonic time, or 0.
         give_way: releases the GIL for a moment if a request needs it. Any thread may call it.
         has_own_decoder: whether the user has passed `decode=`.
         max_poll: the option of that name, in seconds.
@@ -77,6 +78,7 @@ class WorkerApi:
         self.end_wait: Callable[[Claim], None] = dispatcher.waiting_claims.end_wait
         self.unclaim_soon: Callable[[list[Lease[Any]]], None] = dispatcher.unclaim_soon
         self.has_failed_since: Callable[[float], bool] = dispatcher.has_failed_since
+        self.download_since: Callable[[float], float] = dispatcher.download_since
         self.give_way: Callable[[], None] = backend.give_way
         self.has_own_decoder: bool = transport._options.decode is not None
         self.max_poll: float = transport._options.max_poll
@@ -116,6 +118,8 @@ class WorkerApi:
         claim.wait_until, claim.deadline = math.inf if waits else -math.inf, math.inf
         # A worker claims again anyway, and must not wait for a producer that shares its connection.
         claim.may_overtake = True
+        # Giving up a reply that still arrives would only download its messages again.
+        claim.has_grace = claim.is_workers = True
         # A claim of few groups cannot get too many large heads, so it skips that check.
         claim.is_ahead = ahead_of * (claim.runs or claim.limit) > MAX_LARGE * claim.limit
         claim.ahead_of = ahead_of

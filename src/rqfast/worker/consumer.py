@@ -7,10 +7,11 @@ import logging
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby
 from operator import attrgetter
 
+from ..dispatch.claims.claim_size import ClaimSize
 from ..dispatch.claims.holding import KnownLimits
 from ..errors import OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
 from ..hooks import HookSet
@@ -67,7 +68,14 @@ class Consumer:
     """
 
     def __init__(
-        self, subscription: Subscription, source: MessageSource, shared: Shared, *, concurrency: int, visibility: float
+        self,
+        subscription: Subscription,
+        source: MessageSource,
+        size: ClaimSize,
+        shared: Shared,
+        *,
+        concurrency: int,
+        visibility: float,
     ) -> None:
         self.subscription = subscription
         self.source = source
@@ -83,6 +91,7 @@ class Consumer:
         self._pipeline = Pipeline(self.settler, self._changed.set)
         self.active: set[Delivery] = self.settler.active
         self.counts: Counts = self.settler.counts
+        self._size = size
         self._shared = shared
         self._quarantine = shared.quarantine
         self._room = make_room(subscription, concurrency, visibility, shared.limits)
@@ -197,7 +206,10 @@ class Consumer:
         wanted = self._room.wanted(slots.count, waiting, settled, slots.take_slot_seconds(), self._pipeline.trip)
         if self._room.needs_limits:
             self.held.read_limits()
-        return wanted
+        limit, batch = self._size.limit, self.subscription.batch or 1
+        if self._size.is_link_full(self.source.download_since(self._pipeline.busy_since)) and self._pipeline.asked:
+            return Wanted()
+        return wanted if wanted.size <= limit else replace(wanted, size=limit - limit % batch or limit)
 
     def _read_reply(self, request: Request) -> list[Delivery]:
         """Return the messages that a request has claimed."""
@@ -205,10 +217,13 @@ class Consumer:
         claimed: list[Delivery] = []
         if claim is not None and not claim.cancelled():
             try:
-                claimed = self._deliveries(claim.result())
+                claimed = self._deliveries(messages := claim.result())
             except (Unavailable, OutcomeUnknown, SchemaError, StatementError) as failure:
                 self._outage.log_failure(error := failure)
             else:
+                download = self.source.download_since(request.sent_at)
+                self._size.learn(request.wanted.size, messages, download)
+                self.held.on_download(download)
                 self._room.on_claimed(request.wanted, claimed, request.settled)
                 self._deep_groups.on_claimed(claimed, request.settled, self.settler.seconds)
                 self._end_look(request.look)

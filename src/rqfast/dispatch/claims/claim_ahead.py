@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING, Any
 from ..._core import Claim, Lease, ResultSlot, unclaim
 from ...backends.base import Query
 from ...call_future import cancel_tasks
-from ...errors import Closed, RqfastError
+from ...errors import Closed, OutcomeUnknown, RqfastError
 from ...sql import Statements
+from .claim_size import ClaimSize
 from .holding import HoldPolicy, KnownLimits, PassedOver
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ def _new_claim(arguments: Arguments, limit: int) -> Claim:
     worker, visibility, min_priority, groups = arguments
     claim = Claim(worker, visibility, min_priority, limit, True, False, groups)
     # If it finds nothing, the caller's own claim follows.
-    claim.deadline, claim.may_overtake = math.inf, True
+    claim.deadline, claim.may_overtake, claim.has_grace = math.inf, True, True
     return claim
 
 
@@ -143,6 +144,8 @@ class ClaimAhead:
         self._dispatcher = dispatcher
         self._size = size
         self._held = HeldLeases(self._unclaim_soon, statements)
+        # Only claims that have met a slow link have an entry.
+        self._sizes: dict[Arguments, ClaimSize] = {}
         # None stands for a refill that is about to start.
         self._refills: dict[Arguments, asyncio.Task[RqfastError | None] | None] = {}
         self._to_unclaim: deque[Lease[Any]] = deque()
@@ -170,7 +173,14 @@ class ClaimAhead:
         arguments = _arguments(like)
         if not self._held.count(arguments):
             refill = self._refill(arguments)
-            await asyncio.wait((refill,))
+            # In an outage, the claim ends first and has the better error.
+            left = max(until - time.monotonic(), self._dispatcher.timeout) + 2 * CHECK_INTERVAL
+            await asyncio.wait((refill,), timeout=None if left == math.inf else left)
+            if not refill.done():
+                raise OutcomeUnknown(
+                    f"no result within {self._dispatcher.timeout:g} s; the claim continues, and later calls get its "
+                    "messages"
+                )
             # A caller that has time left claims by itself.
             if not refill.cancelled() and (error := refill.result()) is not None and until <= time.monotonic():
                 raise copy(error)
@@ -181,10 +191,15 @@ class ClaimAhead:
         return task
 
     async def _claim(self, arguments: Arguments) -> RqfastError | None:
-        failure = None
+        failure, began = None, time.monotonic()
+        size = self._sizes.get(arguments) or ClaimSize(arguments[1])
         try:
-            if room := self._size - self._held.count(arguments):
-                self._held.add(arguments, await self._dispatcher.submit_claim(_new_claim(arguments, room)))
+            if room := min(size.limit, self._size - self._held.count(arguments)):
+                leases = await self._dispatcher.submit_claim(_new_claim(arguments, room))
+                self._held.add(arguments, leases)
+                size.learn(room, leases, self._dispatcher.download_since(began))
+                if size.is_slow:
+                    self._sizes[arguments] = size
         except RqfastError as error:
             failure = copy(error)
         finally:

@@ -152,7 +152,10 @@ class ClaimSteps:
 
 def extensions(claim: Claim, leases: list[Lease[Any]]) -> list[Settlement]:
     """Return what must run before a caller gets leases that arrived half used. One lease of a run extends them all."""
-    return [Settlement(lease, EXTEND, claim.visibility) for lease in one_per_run(leases)]
+    settlements = [Settlement(lease, EXTEND, claim.visibility) for lease in one_per_run(leases)]
+    for settlement in settlements:
+        settlement.has_grace = claim.has_grace
+    return settlements
 
 
 def extended(leases: list[Lease[Any]], accepted: list[bool]) -> list[Lease[Any]]:

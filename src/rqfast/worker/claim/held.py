@@ -50,6 +50,7 @@ class HeldMessages:
         self._lock = threading.Lock()
         self._timer: asyncio.TimerHandle | None = None
         self._checked_at = math.inf
+        self._download = 0.0
         self._reading: asyncio.Future[None] | None = None
         self.is_closed: bool = False
 
@@ -62,9 +63,13 @@ class HeldMessages:
         with self._lock:
             return sum([one.size for one in self._waiting])
 
+    def on_download(self, seconds: float) -> None:
+        """Let messages wait longer by the time of their download. If they went back, it would be spent again."""
+        self._download = max(seconds, self._download if self._waiting else 0.0)
+
     def add(self, deliveries: list[Delivery]) -> None:
         """Hold messages. Those that went back before, and those that should not wait, go first."""
-        now, self._policy.max_wait = self._now(), self._room.max_wait
+        now, self._policy.max_wait = self._now(), self._room.max_wait + self._download
         first, others = self._passed_over.split(deliveries)
         for delivery in deliveries:
             delivery.held_since = now

@@ -79,6 +79,11 @@ class Pipeline:
         return sum([one.wanted.size for one in self._requests if one.claim is not None])
 
     @property
+    def busy_since(self) -> float:
+        """The monotonic time at which the oldest request in flight has left."""
+        return self._requests[0].sent_at if self._requests else math.inf
+
+    @property
     def _gap(self) -> float:
         return self.trip / REQUESTS_A_TRIP
 

@@ -9,9 +9,10 @@ import math
 import random
 import time
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from ..._core import AHEAD_BYTES, Lease, event_size
+from ..._core import AHEAD_BYTES
+from ...dispatch.claims.claim_size import payload_size
 from ...dispatch.claims.holding import READ_INTERVAL, KnownLimits
 from ..delivery import Delivery
 from ..outcomes import ACK, is_plain_ack
@@ -236,7 +237,7 @@ class AdaptiveRoom(Room):
             self._share = min(self._share + count * growth, self._max_messages)
         if claimed:
             self._groups = groups + self._groups[: max(0, self._base - len(groups))]
-            size = sum([_payload_size(one.message) for one in claimed])
+            size = sum([payload_size(one.message) for one in claimed])
             self._mean_bytes = max(1.0, size / len(claimed), self._mean_bytes * SHRINK)
 
     def admit(self, claimed: list[Delivery]) -> list[Delivery]:
@@ -251,12 +252,6 @@ class AdaptiveRoom(Room):
 
     def on_late(self, count: int) -> None:
         self._share = self._room = max(self._base, self._room // 2)
-
-
-def _payload_size(message: Any) -> int:
-    if type(message) is Lease:
-        return event_size(message)
-    return len(message.raw) if isinstance(message.raw, str | bytes) else 0
 
 
 def make_room(subscription: Subscription, concurrency: int, visibility: float, limits: KnownLimits) -> Room:

@@ -46,6 +46,8 @@ class LeaseRenewer:
         self._transport = transport
         self._slots: dict[Work, Slots] = {}
         self._known_starts: dict[Work, set[Delivery]] = {}
+        # These leases have ended, but the result of their settlement is still on its way.
+        self._ended: dict[Work, set[Delivery]] = {}
         self._thread: LoopThread | None = None
         self._watching: asyncio.Task[None] | None = None
         self._renewing: asyncio.Task[bool] | None = None
@@ -70,7 +72,7 @@ class LeaseRenewer:
                 if stuck := work.held.take_stuck():
                     self._return(work, stuck)
             is_stalled = renewing is not None and not (renewing.done() and renewing.result())
-            is_late = is_stalled and any(_due(one, LATE_FRACTION) for one in self._slots)
+            is_late = is_stalled and any(self._due(one, LATE_FRACTION) for one in self._slots)
             for work in self._slots if is_late != was_late else ():
                 _on_loop(work, work.set_renewal_late, is_late)
             was_late = is_late
@@ -96,7 +98,8 @@ class LeaseRenewer:
         has_answered = True
         for work in self._slots:
             self._slots[work].log_stuck_handlers()
-            if due := _due(work, 0.5):
+            self._ended[work] = {one for one in self._ended.get(work, ()) if one in work.active}
+            if due := self._due(work, 0.5):
                 try:
                     await self._extend(work, due)
                 except RqfastError as error:
@@ -136,6 +139,14 @@ class LeaseRenewer:
                 # In other states, a settlement may have ended the lease, and its result tells.
                 delivery.lease_lost = True
                 _on_loop(work, self._slots[work].on_lease_lost, delivery)
+            elif work.subscription.inbox is None:
+                # A row also counts as lost while its settlement may still fail.
+                self._ended[work].add(delivery)
+
+    def _due(self, work: Work, fraction: float) -> list[Delivery]:
+        """Return the messages that have at most this part of their lease left."""
+        seconds, active = work.visibility * fraction, work.active.copy().difference(self._ended.get(work, ()))
+        return [one for one in active if one.message.remaining() <= seconds and not one.lease_lost]
 
     def _source(self, work: Work) -> MessageSource:
         if self._clone is None:
@@ -167,12 +178,6 @@ class LeaseRenewer:
             async with asyncio.timeout(STOP_TIMEOUT):
                 await asyncio.wrap_future(closing)
         await asyncio.to_thread(thread.stop)
-
-
-def _due(work: Work, fraction: float) -> list[Delivery]:
-    """Return the messages that have at most this part of their lease left."""
-    seconds = work.visibility * fraction
-    return [one for one in work.active.copy() if one.message.remaining() <= seconds and not one.lease_lost]
 
 
 def _on_loop(work: Work, function: Callable[[Any], None], argument: Any) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ...dispatch.async_dispatcher import DRAIN_TIMEOUT
+from ...dispatch.claims.claim_size import ClaimSize
 from ...dispatch.claims.holding import KnownLimits
 from ...hooks import HookSet
 from ...transport.aio import AsyncTransport
@@ -217,19 +218,20 @@ class RunningWorker:
     def _make_consumer(self, subscription: Subscription) -> Consumer:
         worker, visibility = self._worker, subscription.visibility or self._worker.visibility
         options = {"worker_id": worker.worker_id, "visibility": visibility, "dead_letter": subscription.dead_letter}
+        size = ClaimSize(visibility)
         source: MessageSource
         if subscription.address is None:
             source = (HighestFirstSource if subscription.highest_first else QueueSource)(
                 self.transport,
                 subscription.selection,
                 min_priority=subscription.min_priority,
-                runs=None if subscription.run is None else RunSizes(subscription.run, subscription.batch),
+                runs=None if subscription.run is None else RunSizes(subscription.run, subscription.batch, size),
                 **options,
             )
         else:
             source = InboxSource(subscription.address, self.transport, **options)
         concurrency = subscription.concurrency or worker.concurrency
-        return Consumer(subscription, source, self._shared, concurrency=concurrency, visibility=visibility)
+        return Consumer(subscription, source, size, self._shared, concurrency=concurrency, visibility=visibility)
 
     async def _call_hooks(self, hooks: Sequence[Callable[..., Any]], timeout: float | None = None) -> None:
         """Call start-up or shutdown hooks.

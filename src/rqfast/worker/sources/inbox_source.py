@@ -347,6 +347,7 @@ class InboxSource(MessageSource):
         limit = min(MAX_ROWS, sum(claim.limit for claim in claims))
         lost: list[int] = []
         rows: list[Row] = []
+        began = time.monotonic()
         try:
             if settlements:
                 lost, rows = await self._send(settlements, limit)
@@ -366,8 +367,27 @@ class InboxSource(MessageSource):
             return False
         self._finish_settlements(settlements, lost)
         if claims:
-            self._distribute(claims, rows)
+            try:
+                rows = await self._refreshed(rows, began)
+            finally:
+                self._distribute(claims, rows)
         return not settlements and not rows
+
+    async def _refreshed(self, rows: list[Row], began: float) -> list[Row]:
+        """Extend leases that a slow link has half used up since the monotonic time `began`. Return the rows left."""
+        while rows and self._api.download_since(began) and rows[0].remaining() < self._visibility / 2:
+            # If all are lost, the worker must choose the size of its next claim again.
+            self.end_wait()
+            began, extensions = time.monotonic(), [RowChange(row, EXTEND, self._visibility) for row in rows]
+            try:
+                lost, _ = await self._send(extensions, 0)
+            except RqfastError:
+                break  # The next request reports the error.
+            kept = [one for position, one in enumerate(extensions) if position not in lost]
+            for extension in kept:
+                extension.succeed()
+            rows = [one.row for one in kept]
+        return rows
 
     def _take_claims(self, settlements: list[RowChange]) -> list[PendingClaim]:
         """Return the claims for the next request."""

@@ -6,6 +6,7 @@ import math
 from typing import Any, NamedTuple
 
 from ..._core import AHEAD_BYTES, MAX_RUNS, Claim, Lease, event_size, one_per_run
+from ...dispatch.claims.claim_size import ClaimSize
 
 # While batches are full of single messages, one in this many tries whether the groups have more.
 TRY_EVERY = 8
@@ -25,7 +26,8 @@ class RunSizes:
     A batch comes from as few groups as can fill it. That costs the database least, and leaves groups for other workers.
     """
 
-    def __init__(self, run: int, batch: int | None) -> None:
+    def __init__(self, run: int, batch: int | None, size: ClaimSize) -> None:
+        self._size = size
         self._batch = batch
         self._depth = min(run, batch or run)
         self._groups = self._earlier_groups = batch or 1
@@ -43,7 +45,7 @@ class RunSizes:
 
     def _claim(self, limit: int, runs: int) -> RunClaim:
         # The database ends the runs after AHEAD_BYTES, but it reads all `limit` events to find that out.
-        limit = min(limit, int(2 * AHEAD_BYTES / self._mean_bytes))
+        limit = min(limit, self._size.limit, int(2 * AHEAD_BYTES / self._mean_bytes))
         return RunClaim(max(limit, runs), runs, self._depth)
 
     def on_retry(self) -> None:

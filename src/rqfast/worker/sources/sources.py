@@ -60,6 +60,10 @@ class MessageSource(Protocol):
         """Return whether a call has met an outage since this monotonic time."""
         return self._api.has_failed_since(moment)
 
+    def download_since(self, moment: float) -> float:
+        """Return the seconds of the longest slow download since this monotonic time, or 0."""
+        return self._api.download_since(moment)
+
     def give_way(self) -> None:
         self._api.give_way()
 
