@@ -94,6 +94,9 @@ class RqliteBackend(Backend):
     def max_request_size(self) -> int:
         return self._size.max_size
 
+    def download_since(self, moment: float) -> float:
+        return self._client.downloads.longest_since(moment)
+
     @property
     def opening_status(self) -> str:
         errors = self._client.leaders.trouble

@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import Callable
 
-from ..._core import Batch, Claim, Program, Reply, Request, StatementTexts, merge, shortest_program
+from ..._core import Batch, Claim, Program, Reply, Request, StatementTexts, Transaction, merge, shortest_program
 from ...errors import (
     DuplicateMessage,
     MalformedReply,
@@ -74,7 +74,7 @@ class Exchange:
         # Uploads that fail again and again lead nowhere. Nor does an endless reply, and only claims have long ones.
         if self._state.times(Event.OPENED) > MAX_COPIES:
             return math.inf
-        if self._copies.receiving() and not any(type(call) is Claim for call in batch.calls()):
+        if self._copies.receiving() and not any(map(_may_claim, batch.calls())):
             return math.inf
         return self._now() - self._copies.moved_at()
 
@@ -455,3 +455,8 @@ def _was_rolled_back(error: Exception) -> bool:
     """Return True if a guard or a statement of the user made the database undo the whole request."""
     refused = isinstance(error, TransactionRefused | DuplicateMessage)
     return refused or (isinstance(error, StatementError) and error.is_users)
+
+
+def _may_claim(call: object) -> bool:
+    """Return whether an operation claims messages, or can claim the rows of a user table."""
+    return type(call) is Claim or (type(call) is Transaction and call.reader is not None)

@@ -18,6 +18,7 @@ from ..base import Rows
 from .aiohttp_check import check_aiohttp
 from .cluster import Cluster
 from .connector import CONNECT_TIMEOUT, Connector
+from .downloads import SlowDownloads
 from .identity import FOREIGN, NAME, Identity
 from .leader import LeaderFinder
 from .post import Endpoint, Post, check_encoding, http_reply
@@ -91,6 +92,7 @@ class RqliteClient:
         self._endpoints: dict[tuple[str, str], Endpoint] = {}
         self._timeouts = SharedTimeouts()
         self.patience = Patience()
+        self.downloads = SlowDownloads()
         # How long the last write of `send_until_answered` took, in seconds. It is the first measure of the round trip.
         self.write_seconds: float = 0.0
         self.identity = Identity(self)
@@ -201,7 +203,7 @@ class RqliteClient:
         try:
             reply = await post.reply(self._endpoint(post))
             result = classify_reply(reply, names, self._lane_table, forwards=not post.path.endswith("&redirect"))
-            result.size, result.seconds = len(reply.body), reply.seconds
+            self.downloads.on_reply(len(reply.body), reply.seconds)
             result.unreachable = result.kind is ReplyKind.UNKNOWN and not (reply.by_rqlite or result.is_too_large)
         except asyncio.CancelledError:
             raise

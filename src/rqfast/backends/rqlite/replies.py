@@ -139,9 +139,6 @@ class SendResult:
     is_partial: bool = False
     # The names of the statements of this copy.
     names: list[str] = field(default_factory=list)
-    # The bytes of the reply's body, and how long they took to arrive.
-    size: int = 0
-    seconds: float = 0.0
 
 
 def classify_reply(reply: HttpReply, statements: list[str], lane_table: str, forwards: bool = False) -> SendResult:
