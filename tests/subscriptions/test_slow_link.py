@@ -56,6 +56,16 @@ def test_each_message_crosses_the_line_once(site, check, count, size, groups, op
     check(site.run(site.serve(site.worker(**options))), count * size)
 
 
+def test_a_claim_whose_reply_is_cut_reads_its_messages_only_once_more(site, check):
+    def cut():
+        for connection in site.nodes.connections:
+            connection.close()
+
+    site.run(site.publish(20, 150_000))
+    site.nodes.loop.call_later(3, cut)
+    check(site.run(site.serve(site.worker())), 20 * 150_000)
+
+
 @pytest.mark.parametrize("options", [{}, {"prefetch": 100}], ids=["default", "prefetch"])
 def test_large_messages_follow_tiny_ones(site, check, options):
     site.run(site.publish(3000, 5))

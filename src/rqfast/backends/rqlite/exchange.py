@@ -74,9 +74,10 @@ class Exchange:
         # Uploads that fail again and again lead nowhere. Nor does an endless reply, and only claims have long ones.
         if self._state.times(Event.OPENED) > MAX_COPIES:
             return math.inf
-        if self._copies.receiving() and not any(map(_may_claim, batch.calls())):
+        reads_results = self._state.has_seen(Event.NUMBER_USED)
+        if (reads_results or self._copies.receiving()) and not any(map(_may_claim, batch.calls())):
             return math.inf
-        return self._now() - self._copies.moved_at()
+        return self._now() - (self._client.read_moved_at if reads_results else self._copies.moved_at())
 
     def stop_waiting(self) -> None:
         if not self._state.has_seen(Event.ABANDONED):
@@ -346,7 +347,8 @@ class Exchange:
         if reply is not None:
             began = max(flight.first_at, flight.sent_at + self._window.link.trip)
             if not state.is_troubled:
-                self._size.on_reply(flight.body, time.monotonic() - began)
+                download = self._client.downloads.longest_since(began)
+                self._size.on_reply(flight.body, time.monotonic() - began - download)
             return reply
         state.on(Event.GIVEN_UP)
         if refusal is not None:

@@ -95,6 +95,8 @@ class RqliteClient:
         self.downloads = SlowDownloads()
         # How long the last write of `send_until_answered` took, in seconds. It is the first measure of the round trip.
         self.write_seconds: float = 0.0
+        # When the bytes of a slow read last moved, on the loop's clock.
+        self.read_moved_at: float = -math.inf
         self.identity = Identity(self)
         self.leaders = LeaderFinder(self)
 

@@ -128,6 +128,7 @@ class Repeatable:
                 self._entry.cancel()
                 self._entry = None
             copies.drop(copies.surplus())
+        self.client.read_moved_at = max(self.client.read_moved_at, copies.moved_at())
         if not copies.is_moving():
             self._end_stall()
         elif len(arriving := copies.receiving()) > 1:
