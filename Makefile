@@ -56,7 +56,7 @@ unit: build
 contract: build
 	@$(BIN)/python -m pytest tests/contract $(ARGS)
 
-# Takes about 45 minutes of CPU time. Each test runs in its own process.
+# Takes over an hour of CPU time. Each test runs in its own process.
 model: build
 	@RQFAST_MODEL_STEPS=1000000 RQFAST_SIMULATIONS=500 RQFAST_PIPELINE_SEEDS=5000 $(BIN)/python -m pytest tests/model/test_model.py tests/model/test_hub.py tests/model/test_pipeline.py tests/model/test_link.py tests/simulation -n auto $(ARGS)
 

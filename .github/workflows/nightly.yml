@@ -71,7 +71,7 @@ jobs:
 
   model:
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 180
     permissions:
       contents: read
     steps:
