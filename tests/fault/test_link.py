@@ -75,7 +75,7 @@ def test_a_claim_that_times_out_returns_its_messages_without_their_events(
         with pytest.raises(rqfast.OutcomeUnknown, match="the link is too slow"):
             getattr(queue, call)(limit=3, visibility=600)
         leases = getattr(direct, call)(limit=3, wait=60)
-    assert [(lease.event, lease.attempt) for lease in leases] == [(event, 1)] * 3
+    assert [(lease.event, lease.attempts) for lease in leases] == [(event, 1)] * 3
     assert sum(len(exchange.reply) > len(event) for exchange in proxy.exchanges) == 1
 
 
@@ -119,6 +119,16 @@ def test_a_copy_does_not_take_another_forgotten_connection(proxy, relay_to, conn
         queue.publish("g", event)
         assert (relay.up.carried - before) // len(event) == 2
     assert events(direct) == [event]
+
+
+def test_a_slow_read_leaves_its_only_connection_in_time_for_a_long_reply(proxy, relay_to, connect, direct):
+    """The node answers on a new connection, so the read looks slow and not lost."""
+    relay, event = relay_to(proxy, down=100_000), "x" * 150_000
+    with connect(relay.url, timeout=20) as queue:
+        relay.forget()
+        queue.publish("g", event)
+        relay.forget()
+        assert events(queue) == [event]
 
 
 @pytest.mark.skipif(sys.platform == "darwin", reason="macOS has only one loopback address")

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import copy
+import math
 import socket
 import ssl as ssl_module
+import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -35,13 +37,13 @@ class Way:
     """The way to one host and port.
 
     Attributes:
-        silences: how often it was silent. Connections from before the last time are not used again.
-        silent_peers: for each IP address, the number of its last silence. These addresses are tried last.
+        silent_at: when a connection was last silent. Those that were opened earlier are not used again.
+        silent_peers: when each IP address was last silent. These addresses are tried last.
         peer: the IP address of the newest connection.
     """
 
-    silences: int = 0
-    silent_peers: dict[str, int] = field(default_factory=dict)
+    silent_at: float = -math.inf
+    silent_peers: dict[str, float] = field(default_factory=dict)
     peer: str = ""
 
 
@@ -70,7 +72,7 @@ class Resolver(AbstractResolver):
         silent = self._ways[host, port].silent_peers
         return [
             ResolveResult(hostname=host, host=address.ip, port=port, family=address.family, proto=0, flags=flags)
-            for address in sorted(name.addresses, key=lambda address: silent.get(_peer(address), 0))
+            for address in sorted(name.addresses, key=lambda address: silent.get(_peer(address), -math.inf))
         ]
 
     async def close(self) -> None:
@@ -82,21 +84,21 @@ class Connector(aiohttp.TCPConnector):
 
     def __init__(self, ssl: ssl_module.SSLContext | None, knows_identity: Callable[[], bool]) -> None:
         self._ways: Ways = defaultdict(Way)
-        # For each connection, the silences of its way before it was opened.
-        self._opened_after: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
+        # The monotonic time at which each connection was opened, by its protocol.
+        self.opened_at: WeakKeyDictionary[Any, float] = WeakKeyDictionary()
         resolver = Resolver(knows_identity, self._ways)
         super().__init__(limit=0, ssl=ssl or True, keepalive_timeout=30, use_dns_cache=False, resolver=resolver)
         self.is_working = False
 
-    def distrust(self, node: str, peer: str | None) -> None:
-        """Note that a node was silent at this IP address, or at that of the newest connection.
+    def distrust(self, node: str, peer: str) -> None:
+        """Note that a node was silent at this IP address, or with "" at that of the newest connection.
 
         A firewall that has forgotten one connection has usually forgotten all idle ones.
         """
         with suppress(ValueError):
             url = URL(node)
             way = self._ways[url.raw_host, url.port]
-            way.silent_peers[peer or way.peer] = way.silences = way.silences + 1
+            way.silent_peers[peer or way.peer] = way.silent_at = time.monotonic()
 
     async def connect(
         self, req: aiohttp.ClientRequest, traces: list[Any], timeout: aiohttp.ClientTimeout
@@ -107,11 +109,11 @@ class Connector(aiohttp.TCPConnector):
             connection = await super().connect(req, traces, timeout)
             if (transport := connection.transport) is None:
                 return connection
-            silences = self._opened_after.get(connection.protocol)
-            if silences is None:
-                self._opened_after[connection.protocol], way.peer = way.silences, peer_of(transport)
+            opened_at = self.opened_at.get(connection.protocol)
+            if opened_at is None:
+                self.opened_at[connection.protocol], way.peer = time.monotonic(), peer_of(transport)
                 return connection
-            if silences == way.silences and (self.is_working or _still_has(req.url, peer_of(transport))):
+            if opened_at > way.silent_at and (self.is_working or _still_has(req.url, peer_of(transport))):
                 return connection
             transport.abort()
             connection.close()

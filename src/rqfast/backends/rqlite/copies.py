@@ -27,6 +27,7 @@ SILENCE_TIMEOUT = 0.5
 MAX_PAUSE = 2.0
 # How long one transfer or one request that is safe to repeat may take, in seconds.
 MAX_WAIT = 3600.0
+SLOW_LINK = "the link is too slow for this much data; raise timeout=, or transfer less at once"
 
 
 class Copies:
@@ -149,6 +150,9 @@ class Copies:
         if self.is_moving():
             return None
         node, now = leader or self.node, self._now()
+        if any(post.node == node and post.peer is None for post in self.posts.values()):
+            # It still connects, which has its own timeout. More handshakes would only slow each other down.
+            self.again_at = max(self.again_at, now + ASK_EVERY)
         is_elsewhere = all(post.node != node for post in self.posts.values())
         # Without discovery, the other node is only a guess. It is not worth a second upload next to the first.
         has_other_way = is_elsewhere and (self._client.cluster.discover or now >= self._arrives_at + SILENCE_TIMEOUT)

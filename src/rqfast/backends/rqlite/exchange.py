@@ -20,7 +20,7 @@ from ...errors import (
     Unavailable,
 )
 from ..hub.client import HubClient
-from .copies import MAX_COPIES, MAX_WAIT, SILENCE_TIMEOUT, Copies
+from .copies import MAX_COPIES, MAX_WAIT, SILENCE_TIMEOUT, SLOW_LINK, Copies
 from .http import BYTES_A_SECOND, EXECUTE, FIRST_PAUSE, deadline_in
 from .lane import Lane
 from .lane_reads import read_reason, read_results
@@ -36,7 +36,6 @@ FIRST_PATIENCE, LONGEST_PATIENCE = 2.0, 8.0
 MANY_ROWS = 256
 # An upload without visible progress gets its second copy after this part of `timeout`, at the latest.
 LAST_CHANCE = 0.8
-STILL_MOVING = "the link is too slow for this much data; claim or send less at once, or raise timeout="
 
 
 class Exchange:
@@ -68,7 +67,7 @@ class Exchange:
 
     @property
     def last_error(self) -> str:
-        return STILL_MOVING if self._copies.is_moving() else self._error
+        return SLOW_LINK if self._copies.is_moving() else self._error
 
     def seconds_still(self, batch: Batch) -> float:
         # Uploads that fail again and again lead nowhere. Nor does an endless reply, and only claims have long ones.

@@ -18,6 +18,7 @@ from ..base import Rows
 from .aiohttp_check import check_aiohttp
 from .cluster import Cluster
 from .connector import CONNECT_TIMEOUT, Connector
+from .copies import SLOW_LINK
 from .downloads import SlowDownloads
 from .identity import FOREIGN, NAME, Identity
 from .leader import LeaderFinder
@@ -90,6 +91,7 @@ class RqliteClient:
         self._session: aiohttp.ClientSession | None = None
         self._connector: Connector | None = None
         self._endpoints: dict[tuple[str, str], Endpoint] = {}
+        self._probes: dict[str, asyncio.Task[tuple[Post, SendResult]]] = {}
         self._timeouts = SharedTimeouts()
         self.patience = Patience()
         self.downloads = SlowDownloads()
@@ -129,6 +131,8 @@ class RqliteClient:
 
     async def close(self) -> None:
         self.leaders.stop()
+        for probe in self._probes.values():
+            probe.cancel()
         self._timeouts.close()
         self._endpoints.clear()
         if self._session is not None:
@@ -182,23 +186,23 @@ class RqliteClient:
         result = await self.identity.check(post.node, await self._classified(post, names), names)
         result.names = names
         self._update_cluster(post.node, result)
-        if post.peer is not None and (result.text == FOREIGN or not post.is_answered):
+        if result.text == FOREIGN or not post.is_answered:
             self.distrust(post.node, post.peer)
         return result
 
-    def distrust(self, node: str, peer: str | None = None) -> None:
-        """Note that a node has not answered. See `Connector.distrust`."""
-        if self._connector is not None:
+    def distrust(self, node: str, peer: str | None) -> None:
+        """Note that a node has not answered, unless there was no connection to a `peer`. See `Connector.distrust`."""
+        if self._connector is not None and peer is not None:
             self._connector.distrust(node, peer)
 
-    async def _ping(self, node: str, path: str, timeout: aiohttp.ClientTimeout) -> SendResult:
+    async def _ping(self, node: str, path: str, timeout: aiohttp.ClientTimeout) -> tuple[Post, SendResult]:
         try:
             with closing(self.new_post(node, path, b'["SELECT 1"]', timeout)) as post:
                 async with asyncio.timeout(timeout.total):
-                    return await self._classified(post, [])
+                    return post, await self._classified(post, [])
         except TimeoutError as error:
             self.distrust(node, post.peer)
-            return classify_exception(error, node)
+            return post, classify_exception(error, node)
 
     async def _classified(self, post: Post, names: list[str]) -> SendResult:
         node = post.node
@@ -238,7 +242,7 @@ class RqliteClient:
 
     async def ask_leader(self, node: str) -> SendResult:
         """Send a node a query that only the leader answers."""
-        return await self._ping(node, f"{READ_WEAK}&redirect", QUESTION_TIMEOUT)
+        return (await self._ping(node, f"{READ_WEAK}&redirect", QUESTION_TIMEOUT))[1]
 
     async def send_for_hub(self, node: str, path: str, body: bytes, names: list[str]) -> SendResult:
         """Send a numbered request. If no reply comes, also send it to a new leader, and return after some seconds."""
@@ -287,7 +291,7 @@ class RqliteClient:
                 if result.error is not None or result.is_too_large:
                     raise result.error or too_large(node, len(body))
                 text = f"{node}: {result.text}"
-                if result.text == TOO_SLOW:
+                if result.text in (TOO_SLOW, SLOW_LINK):
                     raise Unavailable(text, self.cluster.nodes)
             if loop.time() >= deadline():
                 raise self.leaders.unavailable(text)
@@ -299,9 +303,15 @@ class RqliteClient:
         await asyncio.sleep(min(pause, self._longest_pause))
         return min(2 * pause, LONGEST_PAUSE)
 
+    async def probe(self, node: str) -> tuple[Post, SendResult]:
+        """Send a node a trivial read. Concurrent callers share it, or their connections would fill a slow link."""
+        if node not in self._probes or self._probes[node].done():
+            self._probes[node] = asyncio.create_task(self._ping(node, READ_WEAK, QUESTION_TIMEOUT))
+        return await asyncio.shield(self._probes[node])
+
     async def is_answering(self, node: str) -> bool:
         """Return whether a node answers a trivial read at once."""
-        return (await self._ping(node, READ_WEAK, QUESTION_TIMEOUT)).kind is ReplyKind.APPLIED
+        return (await self.probe(node))[1].kind is ReplyKind.APPLIED
 
     async def add_log_entry(self, node: str) -> None:
         """Add an entry to the Raft log, which needs only the permission to read."""

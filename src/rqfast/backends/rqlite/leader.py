@@ -173,7 +173,7 @@ class LeaderFinder:
             async with asyncio.timeout(form[1]):
                 if await self._client.identity.is_foreign(node):
                     self._record_error(node, FOREIGN, None)
-                    self._client.distrust(node)
+                    self._client.distrust(node, "")
                     return None
                 if reply.status in (401, 403):
                     return await self._ask_by_query(node, suspect)
@@ -212,7 +212,7 @@ class LeaderFinder:
             async with asyncio.timeout(CONNECT_TIMEOUT if form == FULL_LOOKUP else within):
                 return await self._client.get(node, f"/nodes?ver=2&timeout={others_within}")
         except (aiohttp.ClientError, TimeoutError, OSError):
-            self._client.distrust(node)
+            self._client.distrust(node, "")
             raise
 
     async def _follow(self, named: Named, node: str, suspect: str | None) -> str | None:

@@ -16,7 +16,7 @@ import aiohttp
 from aiohttp.connector import Connection
 from yarl import URL
 
-from .connector import peer_of
+from .connector import Connector, peer_of
 from .replies import HttpReply
 from .send_queue import abort, unsent_bytes
 
@@ -49,7 +49,7 @@ class Endpoint:
             url = URL(node + path)
         except ValueError as error:
             raise aiohttp.InvalidURL(node) from error
-        if session.connector is None:
+        if not isinstance(session.connector, Connector):
             raise aiohttp.ClientConnectionError("the session is closed")
         self.connector = session.connector
         self.request = aiohttp.ClientRequest("POST", url, headers=session.headers, loop=asyncio.get_running_loop())
@@ -64,6 +64,7 @@ class Post:
         behind: a request whose connection it uses, if that is still open.
         on_written: gets the request just before its first byte is written. It can raise to prevent that.
         peer: the IP address to which it was written, or None if no byte was.
+        connected_at: the monotonic time at which its connection was opened.
         received: the bytes of the reply's body so far.
         is_piped: it was written before the reply to another request had come.
     """
@@ -75,6 +76,7 @@ class Post:
         self.on_written: Callable[[Post], None] | None = None
         self.is_piped: bool = False
         self.peer: str | None = None
+        self.connected_at: float = math.inf
         self.received: int = 0
         # The bytes that were received and that were unsent at the last progress.
         self._mark: tuple[int, int] | None = None
@@ -161,7 +163,7 @@ class Post:
         # Before the write, after which another thread may keep the GIL. The round trip would look too short.
         if self.on_written is not None:
             self.on_written(self)
-        self.peer = peer_of(transport)
+        self.peer, self.connected_at = peer_of(transport), endpoint.connector.opened_at.get(protocol, math.inf)
         transport.write(b"%b\r\nContent-Length: %d\r\n\r\n%b" % (endpoint.head, len(self._body), self._body))
         self._body = b""
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from .copies import SILENCE_TIMEOUT, Copies
+from .copies import SILENCE_TIMEOUT, SLOW_LINK, Copies
 from .replies import ReplyKind, SendResult
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ class Repeatable:
 
     def __post_init__(self) -> None:
         self._now = asyncio.get_running_loop().time
-        self._since = self._now()
+        self._since, self._began = self._now(), time.monotonic()
         self._copies = Copies(self.client, self.again_after, LONGEST_PATIENCE)
         self._was_repeated = self._is_node_up = False
         self._entry: asyncio.Task[None] | None = None
@@ -101,7 +102,7 @@ class Repeatable:
 
     def _no_reply(self, text: str) -> SendResult:
         if self._copies.is_moving():
-            return SendResult(ReplyKind.UNKNOWN, TOO_SLOW)
+            return SendResult(ReplyKind.UNKNOWN, SLOW_LINK)
         self._copies.distrust()
         if self._is_node_up:
             return SendResult(ReplyKind.UNKNOWN, TOO_SLOW)
@@ -110,12 +111,22 @@ class Repeatable:
         return SendResult(ReplyKind.UNKNOWN, text)
 
     async def _other_leader(self, node: str) -> str | None:
-        if self.may_be_slow:
-            self._is_node_up = await self.client.is_answering(node)
-            if not (self._is_node_up or self._was_repeated):
-                # The way to the node is silent, so the request may never have arrived.
-                self._copies.again_at = self._now()
+        if self.may_be_slow and any(post.peer is not None for post in self._copies.posts.values()):
+            await self._probe(node)
         return None if self._is_node_up else await self.client.leaders.find(node)
+
+    async def _probe(self, node: str) -> None:
+        """Find out whether the node is up. If the first copy may never have reached it, the second one comes sooner."""
+        copies, was_up = self._copies, self._is_node_up
+        probe, result = await self.client.probe(node)
+        self._is_node_up = result.kind is ReplyKind.APPLIED
+        if self._was_repeated or probe.peer is None:
+            return
+        if not probe.is_answered:
+            copies.again_at = self._now()
+        elif not was_up and any(one.connected_at < self._began <= probe.connected_at for one in copies.posts.values()):
+            # A reply on a new connection does not show that the old one still works.
+            copies.again_at = min(copies.again_at, self._since + self.again_after / 2)
 
     def _on_wait(self, node: str | None) -> None:
         copies = self._copies
