@@ -116,7 +116,7 @@ MUTANTS = {
         "self._threads.stream = self.new_stream()",
         "self._threads.stream = self._nobody",
     ),
-    "true errors": ("dispatch/deadlines.py", "lane.may_be_applied or not can_stop", "False"),
+    "true errors": ("dispatch/deadlines.py", "_timeout_error(lane.may_be_applied", "_timeout_error(False"),
 }
 
 
