@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from rqfast import Lease, LeaseLost, Message
+from rqfast import Lease, LeaseLost, Message, OutcomeUnknown
 from rqfast._core import (
     ACK,
     Batch,
@@ -204,12 +204,14 @@ def through_a_hub(queue: Queue, counted: Counted) -> None:
     """Merge requests and lose their replies. With a real hub, chance would decide which requests meet."""
     inside: Any = queue
     database = inside._dispatcher._database
+    calls: list[Operation[Any]] = []
 
     def request(*operations: Operation[Any]) -> Request:
         batcher = Batcher(100, 10_000)
         for operation in operations:
             operation.future = ResultSlot()
             batcher.add(operation)
+        calls.extend(operations)
         made: Request = database.request(batcher.next_batch(), database.add_lane(), 1)
         return made
 
@@ -222,6 +224,10 @@ def through_a_hub(queue: Queue, counted: Counted) -> None:
         database.run_together(requests)
     database.run_together([run])
     with counted("lost replies"):
+        assert all(database.decide(one) for one in (*requests, run))
+    for call in calls:
+        call.reject_caller(OutcomeUnknown("its caller has timed out"))
+    with counted("lost replies without callers"):
         assert all(database.decide(one) for one in (*requests, run))
 
 
