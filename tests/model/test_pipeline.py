@@ -167,10 +167,11 @@ def test_a_publish_passes_the_rows_of_an_import(play):
 
 
 def test_a_caller_who_always_fails_leaves_an_import_its_rate(play):
-    result = passes(play, Scenario(program="failures_next_to_import", size=3000, count=1000, max_batch=8))
-    [duration], failures = seconds(result, "import"), seconds(result, "publish")
-    # Release 0.2.0 takes 10.1 seconds for these rows. Half of that is too short to wait for all the failures.
-    assert duration < 10.1 / 2
+    scenario = partial(Scenario, size=3000, count=1000, max_batch=8)
+    alone, disturbed = (passes(play, scenario(program=one)) for one in ("import", "failures_next_to_import"))
+    [duration], failures = seconds(disturbed, "import"), seconds(disturbed, "publish")
+    # No request overtakes another, so the import and the failing calls each get every second round trip.
+    assert duration < 2.2 * seconds(alone, "import")[0]
     # The failing calls do not wait for the end of the import either.
     assert failures[4] < duration / 2
 

@@ -122,19 +122,17 @@ class Copies:
         find_leader: Callable[[str], Awaitable[str | None]],
         on_wait: Callable[[str | None], None],
         deadline: Callable[[], float],
-    ) -> tuple[Post, SendResult]:
+    ) -> tuple[Post, SendResult] | None:
         """Wait until a copy ends, and return it with its result.
 
         Args:
             find_leader: gets the silent node, and returns another leader or None.
             on_wait: is called several times a second, with the node that must get a copy now or with None.
-
-        Raises:
-            TimeoutError: no copy has ended by `deadline`, which returns a time on the loop's clock.
+            deadline: returns a time on the loop's clock. If no copy has ended by then, the result is None.
         """
         while (task := self.finished()) is None:
             if self._now() >= deadline():
-                raise TimeoutError
+                return None
             leader = None
             if not self.is_moving() and (asked_at := self._now()) >= self._lookup_at:
                 self._lookup_at = next_lookup(asked_at, self._since)

@@ -39,7 +39,7 @@ LAST_CHANCE = 0.8
 
 
 class Exchange:
-    """One batch in flight. It has a lane and the last place in the window until `end`. See `base.Lane`."""
+    """One batch in flight. It has a lane and a place in the window until `end`. See `base.Lane`."""
 
     def __init__(
         self, batch: Batch, lane: Lane, window: Window, size: RequestSize, hub: HubClient, on_sent: Callable[[], None]
@@ -70,7 +70,7 @@ class Exchange:
         return SLOW_LINK if self._copies.is_moving() else self._error
 
     def seconds_still(self, batch: Batch) -> float:
-        # Uploads that fail again and again lead nowhere. Nor does an endless reply, and only claims have long ones.
+        # Repeated uploads and endless replies must not keep a call waiting. Only claims need long replies.
         if self._state.times(Event.OPENED) > MAX_COPIES:
             return math.inf
         reads_results = self._state.has_seen(Event.NUMBER_USED)
@@ -284,10 +284,10 @@ class Exchange:
         def deadline() -> float:
             return -math.inf if self._state.needs_no_copy else math.inf
 
-        try:
-            post, result = await self._copies.next_result(self._client.leaders.find, on_wait, deadline)
-        except TimeoutError:
+        ended = await self._copies.next_result(self._client.leaders.find, on_wait, deadline)
+        if ended is None:
             return Action.GIVE_UP, SendResult(ReplyKind.NOT_APPLIED)
+        post, result = ended
         return self._on_result(post, result), result
 
     async def _explain(self, batch: Batch, program: Program, result: SendResult) -> RqfastError | None:

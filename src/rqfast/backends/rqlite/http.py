@@ -41,7 +41,7 @@ READ_STRONG = "/db/query?level=strong"
 REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
 # For the check whether the leader's address is usable.
 QUESTION_TIMEOUT = aiohttp.ClientTimeout(total=0.75, connect=0.5)
-# What a node is expected to read and apply.
+# The rate at which a node is expected to read and apply a request.
 BYTES_A_SECOND = 4 << 20
 # Seconds between a failed attempt and the next one. The time doubles with each.
 FIRST_PAUSE, LONGEST_PAUSE = 0.02, 0.5

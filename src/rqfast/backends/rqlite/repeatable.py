@@ -91,10 +91,10 @@ class Repeatable:
         copies.begin_wait(self._since, 0.0)
         text = NO_ANSWER
         while True:
-            try:
-                _, result = await copies.next_result(self._other_leader, self._on_wait, self.deadline)
-            except TimeoutError:
+            ended = await copies.next_result(self._other_leader, self._on_wait, self.deadline)
+            if ended is None:
                 return self._no_reply(text)
+            _, result = ended
             if result.kind is ReplyKind.APPLIED or result.error is not None or not copies.posts:
                 result.was_repeated = self._was_repeated
                 return result

@@ -142,7 +142,7 @@ class SendResult:
 
 
 def classify_reply(reply: HttpReply, statements: list[str], lane_table: str, forwards: bool = False) -> SendResult:
-    """Classify a reply to a request whose statements have these names. `forwards` means that the node was free to."""
+    """Classify a reply to a request whose statements have these names. With `forwards`, nodes may forward it."""
     if reply.status == 200:
         return _of_body(reply, statements, lane_table, forwards)
     text = reply.body[:500].decode("utf-8", "replace").strip()
