@@ -31,7 +31,7 @@ class LinkScenario(Scenario):
     program: str = "over_link"
     count: int = 4
     max_batch: int = 1000
-    call: str = "publishes"  # One of CALLS, or "connect".
+    call: str = "publishes"  # One of CALLS, "connect", or "peeks" for one read on each idle connection.
     pause: float = 0.0  # Between two publishes.
     url: str = "leader"  # The nodes in the URL: "leader", "follower" or "all".
     idle: int = 0  # Connections in the pool.

@@ -52,6 +52,9 @@ class LinkPrograms(Producers):
     def peek(self):
         return self.start("peek", [], lambda _: self.queue.peek("a", self.scenario.count))
 
+    def peeks(self):
+        return asyncio.gather(*(self.peek() for _ in range(self.scenario.idle)))
+
     def find(self):
         return self.start("find", [], lambda _: self.queue.find("key", self.scenario.count))
 
@@ -68,7 +71,7 @@ class LinkPrograms(Producers):
 
     async def _prepare(self):
         """Store the messages to download, and open the idle connections. The link is still fast."""
-        if self.scenario.call in DOWNLOADS:
+        if self.scenario.call in (*DOWNLOADS, "peeks"):
             await self.queue.purge("warm-up")
             await self._other_client(self._rows())
         await asyncio.gather(*(self.queue.peek(f"idle{n}") for n in range(self.scenario.idle)))

@@ -85,6 +85,14 @@ def test_forgotten_connections_fail_no_call(passes, fault, idle, call):
     assert slowest(passes(call=call, fault=fault, idle=idle)) < LinkScenario.timeout
 
 
+def test_silent_reads_share_their_probes_of_the_node(passes):
+    def probes(reads):
+        result = passes(call="peeks", idle=reads, fault="forgotten", up=MEGABIT, down=MEGABIT)
+        return sum("level=weak" in line for line in result.trace)
+
+    assert probes(100) < 2 * probes(10)
+
+
 @each("call", ["publishes", "claim_many", "find"])
 @each("fault", MOVED | TWO_ADDRESSES)
 def test_a_client_finds_the_address_that_works(passes, fault, call):
