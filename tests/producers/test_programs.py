@@ -155,6 +155,8 @@ def test_ctrl_c_at_any_line_leaves_the_connection_working(site, name):
             return trace
 
         before = sys.gettrace()
+        # The collector would run finalizers of other tests' objects here, and Python ignores their exceptions.
+        gc.disable()
         sys.settrace(trace)
         try:
             CALLS[name](queue)
@@ -162,6 +164,7 @@ def test_ctrl_c_at_any_line_leaves_the_connection_working(site, name):
             pass
         finally:
             sys.settrace(before)
+            gc.enable()
         return left < 0
 
     def interrupt_each_line():
