@@ -122,6 +122,23 @@ def test_a_steady_load_keeps_its_pages(tmp_path: Path) -> None:
         assert pages == sorted(pages)
 
 
+@pytest.mark.slow
+def test_short_bursts_keep_their_pages(tmp_path: Path) -> None:
+    """The thread measures the file twice a second. Each burst begins just after that."""
+    path = tmp_path / "queue.db"
+    with rqfast.connect(path) as queue, closing(sqlite3.connect(path)) as db:
+        others = set(shrinking_threads())
+        fill(queue, 500)
+        wait_until("the thread to start", lambda: queue.publish("g", 1) and set(shrinking_threads()) - others)
+        pages, start = [], time.monotonic()
+        for _ in range(18):
+            purge(queue)
+            time.sleep((start + 0.15 - time.monotonic()) % 0.5)
+            pages.append(db.execute("PRAGMA page_count").fetchone()[0])
+            fill(queue, 500)
+        assert pages == sorted(pages)
+
+
 def test_dropping_a_queue_shrinks_the_file(tmp_path: Path) -> None:
     path = tmp_path / "queue.db"
     with rqfast.connect(path, queue="old") as queue:

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
 from queue import Empty, SimpleQueue
+from typing import NamedTuple
 
 from ...sql import Statements
 from ...sql.names import harel_prefix, table_names
@@ -31,6 +32,8 @@ log: logging.Logger = logging.getLogger("rqfast")
 MIN_FREE = 2 * MB
 # The seconds between two measurements of the thread.
 TICK = 0.5
+# The writer also measures whenever it has added this many bytes, because a burst can come and go between two ticks.
+MEASURE_AFTER = MB // 4
 # After this many ticks without a commit, all free pages are returned.
 IDLE_TICKS = 3
 # A busy file shrinks only if more than half of it was free for this many ticks. It would just grow again otherwise.
@@ -138,6 +141,14 @@ def _step(wanted: int, db: sqlite3.Connection) -> int:
     return freed
 
 
+class Tick(NamedTuple):
+    """One measurement. `peak` is the most bytes that were seen in use since the one before."""
+
+    version: int
+    pages: Pages
+    peak: int
+
+
 class Shrinker:
     """Watches one file for a connection that writes to it.
 
@@ -150,6 +161,7 @@ class Shrinker:
         self._max_log = max_log
         self._thread: threading.Thread | None = None
         self._pid = 0
+        self._added = self._peak = 0
         # Unlike an Event, this is safe in a finalizer and after Ctrl-C.
         self._stop: SimpleQueue[None] = SimpleQueue()
 
@@ -171,6 +183,14 @@ class Shrinker:
                 self._thread = threading.Thread(target=self._run, args=(self._stop,), name="rqfast: shrink")
                 self._thread.daemon = True
                 self._thread.start()
+
+    def note_added(self, db: sqlite3.Connection, size: int) -> None:
+        """Note a commit with `size` new bytes. Like `watch`, it raises no error."""
+        self._added += size
+        if self._added >= MEASURE_AFTER:
+            self._added = 0
+            with suppress(sqlite3.Error):
+                self._peak = max(read_pages(db).used, self._peak)
 
     def stop_soon(self) -> None:
         """End the thread after its current step."""
@@ -194,16 +214,20 @@ class Shrinker:
         uncut = max(0, file_size(self._path) - read_pages(db).size)
         return free_bytes(db) + uncut > MIN_FREE or file_size(f"{self._path}-wal") > self._max_log
 
+    def _measure(self, db: sqlite3.Connection) -> Tick:
+        version, pages = pragma(db, "data_version"), read_pages(db)
+        peak, self._peak = self._peak, 0
+        return Tick(version, pages, max(peak, pages.used))
+
     def _run(self, stop: SimpleQueue[None]) -> None:
-        # The versions and pages of the last ticks.
-        ticks: deque[tuple[int, Pages]] = deque(maxlen=BUSY_TICKS + 1)
+        ticks: deque[Tick] = deque(maxlen=BUSY_TICKS + 1)
         log_sizes: deque[int] = deque(maxlen=BUSY_TICKS)
         with closing(connect(self._path)) as connection:
             while not _wait(stop):
                 try:
                     if not connection.run(self._is_large):
                         return
-                    ticks.append(connection.run(lambda db: (pragma(db, "data_version"), read_pages(db))))
+                    ticks.append(connection.run(self._measure))
                     log_sizes.append(file_size(f"{self._path}-wal"))
                     keep = _needed(list(ticks))
                     if keep is not None and connection.run(self._has_waste):
@@ -228,12 +252,12 @@ def _wait(stop: SimpleQueue[None]) -> bool:
     return True
 
 
-def _needed(ticks: list[tuple[int, Pages]]) -> int | None:
+def _needed(ticks: list[Tick]) -> int | None:
     """Return how many free bytes the recent load needs, or None if the file must keep its size."""
-    if len(ticks) > IDLE_TICKS and ticks[-1][0] == ticks[-1 - IDLE_TICKS][0]:
+    if len(ticks) > IDLE_TICKS and ticks[-1].version == ticks[-1 - IDLE_TICKS].version:
         return 0
-    now, peak = ticks[-1][1], max(pages.used for _, pages in ticks)
+    now, peak = ticks[-1].pages, max(tick.peak for tick in ticks)
     # If the file has grown, all its pages were in use between two ticks.
-    if len(ticks) > BUSY_TICKS and now.size <= ticks[0][1].size and now.size - peak > max(peak, MIN_FREE):
+    if len(ticks) > BUSY_TICKS and now.size <= ticks[0].pages.size and now.size - peak > max(peak, MIN_FREE):
         return peak - now.used
     return None

@@ -133,6 +133,7 @@ class SqliteWriter:
             raise
         finally:
             lock.release()
+        self.shrinker.note_added(db, adds.size)
         if must_measure and self._is_file:
             self.reserve.note_event(adds.size // adds.rows)
             self.shrinker.watch(db)
