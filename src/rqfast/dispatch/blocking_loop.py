@@ -154,7 +154,7 @@ class BlockingLoopDispatcher:
                     for call in calls:
                         call.reject(copy(error))
         finally:
-            self._dispatcher.send_next()
+            self._dispatcher.sender.send_next()
 
     def _reject_inbound(self, error: RqfastError) -> None:
         while self._inbound:
@@ -221,7 +221,7 @@ class BlockingLoopDispatcher:
         return result
 
     def claim(self, call: Claim, acks: list[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
-        """Claim messages. See `Dispatcher.claim`."""
+        """Claim messages. See `LoopClaims.claim`."""
         self.check_thread()
         slot = call.future = self.new_slot()
         started: list[ClaimFuture] = []
@@ -230,7 +230,7 @@ class BlockingLoopDispatcher:
         def start(_: object) -> None:
             if slot.done():
                 return
-            claim = self._dispatcher.claim(call, acks, None if on_lost is None else lost.append)
+            claim = self._dispatcher.claims.claim(call, acks, None if on_lost is None else lost.append)
             started.append(claim)
             claim.add_done_callback(slot.set_result)
 
@@ -297,10 +297,10 @@ class BlockingLoopDispatcher:
 
     def _close_on_loop(self) -> None:
         dispatcher = self._dispatcher
-        dispatcher.drain_until = time.monotonic() + DRAIN_TIMEOUT
+        dispatcher.sender.drain_until = time.monotonic() + DRAIN_TIMEOUT
         try:
             # The loop moves this time while it finishes streams. If it does not, something blocks it.
-            self._thread.call(dispatcher.close, lambda: time.monotonic() > dispatcher.drain_until + STOP_TIMEOUT)
+            self._thread.call(dispatcher.close, lambda: time.monotonic() > dispatcher.sender.drain_until + STOP_TIMEOUT)
         finally:
             self._thread.stop()
             self._reject_inbound(Closed("this transport was closed before this call was sent"))

@@ -162,7 +162,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
             headers = sending.headers(headers)
             prepare = partial(self._operations.row, address, value, priority, retry_after, headers)
             row = prepare()
-            if row.is_timed and not self._dispatcher.is_open:
+            if row.is_timed and not self._dispatcher.sender.is_open:
                 return sending.follow(self._dispatcher.run(self._publish_row_when_open, prepare))
             return sending.follow(self._dispatcher.submit(row.transaction, row.transaction))
 
@@ -325,7 +325,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
             if future is not None:
                 return future
         call = self._operations.claim(worker_id, visibility, 1, min_priority, wait, group_id, prefix, wants_list=False)
-        return self._dispatcher.claim(call, [] if ack is None else [self._operations.ack(ack)], self._on_lost)
+        return self._dispatcher.claims.claim(call, [] if ack is None else [self._operations.ack(ack)], self._on_lost)
 
     def _claim_ahead(self, call: Claim, acked: CallFuture[None] | None) -> CallFuture[Lease[T] | None]:
         """Return a lease that was claimed ahead."""
@@ -344,7 +344,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         try:
             if lease is None:
                 await ahead.fill(call)
-                lease = ahead.take(call) or await self._dispatcher.submit_claim(call)
+                lease = ahead.take(call) or await self._dispatcher.claims.submit(call)
         except Unavailable:
             # `Unavailable` promises that nothing was applied.
             if acked is None or self._options.ack_soon:
@@ -366,7 +366,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         """See `Transport.claim_many`."""
         call = self._operations.claim(worker_id, visibility, limit, min_priority, wait, group_id, prefix)
         acks = [self._operations.ack(lease) for lease in lease_list(ack, "ack")]
-        return self._dispatcher.claim(call, acks, self._on_lost)
+        return self._dispatcher.claims.claim(call, acks, self._on_lost)
 
     def claim_run(
         self,
@@ -383,7 +383,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         """See `Transport.claim_run`."""
         call = self._operations.claim(worker_id, visibility, limit, min_priority, wait, group_id, prefix, run=True)
         acks = [self._operations.ack(lease) for lease in lease_list(ack, "ack")]
-        return self._dispatcher.claim(call, acks, self._on_lost)
+        return self._dispatcher.claims.claim(call, acks, self._on_lost)
 
     # -- settling -----------------------------------------------------------------------------------------
 

@@ -75,8 +75,8 @@ class WorkerApi:
         self.call_soon: Callable[[Callable[[], object]], None] = dispatcher.call_soon
         self.read: ReadFunction = dispatcher.read_weak
         self.query: Callable[[Query[Any]], Awaitable[Any]] = dispatcher.query
-        self.end_wait: Callable[[Claim], None] = dispatcher.waiting_claims.end_wait
-        self.unclaim_soon: Callable[[list[Lease[Any]]], None] = dispatcher.unclaim_soon
+        self.end_wait: Callable[[Claim], None] = dispatcher.claims.waiting.end_wait
+        self.unclaim_soon: Callable[[list[Lease[Any]]], None] = dispatcher.claims.unclaim_soon
         self.has_failed_since: Callable[[float], bool] = dispatcher.has_failed_since
         self.download_since: Callable[[float], float] = dispatcher.download_since
         self.give_way: Callable[[], None] = backend.give_way
@@ -85,7 +85,7 @@ class WorkerApi:
         self.decode: Callable[[Any], Any] = transport._options.decoder
         self.encode_step: Callable[[str, Any], str] = self._operations.encode_step
         self.time_of_day: Callable[[], float] = transport._options.clock or time.time
-        self.run_timers: Callable[[], Awaitable[None]] = dispatcher.timers.run
+        self.run_timers: Callable[[], Awaitable[None]] = dispatcher.claims.timers.run
         self._admin = transport._admin
         self._hooks = transport._hooks
 
@@ -96,7 +96,7 @@ class WorkerApi:
 
     def close_within(self, seconds: float) -> None:
         """Limit how long closing waits for the database, unless `publish_soon` has messages. Works in any thread."""
-        self._dispatcher.drain_until = min(self._dispatcher.drain_until, time.monotonic() + seconds)
+        self._dispatcher.sender.drain_until = min(self._dispatcher.sender.drain_until, time.monotonic() + seconds)
 
     async def close_backend(self) -> None:
         """Close the connections of a transport whose `close` was cancelled."""
@@ -123,7 +123,7 @@ class WorkerApi:
         # A claim of few groups cannot get too many large heads, so it skips that check.
         claim.is_ahead = ahead_of * (claim.runs or claim.limit) > MAX_LARGE * claim.limit
         claim.ahead_of = ahead_of
-        return self._dispatcher.submit_claim(claim)
+        return self._dispatcher.claims.submit(claim)
 
     def ack_all(self, leases: list[Lease[Any]]) -> Future[list[BaseException | None]]:
         """Acknowledge messages. The result has None or the error for each."""

@@ -13,16 +13,16 @@ from copy import copy
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
 
-from ..._core import Claim, Lease, ResultSlot, unclaim
-from ...backends.base import Query
+from ..._core import Claim, ClaimFuture, Lease, Operation, ResultSlot, unclaim
+from ...backends.base import Backend, Query
 from ...call_future import cancel_tasks
 from ...errors import Closed, OutcomeUnknown, RqfastError
 from ...sql import Statements
+from .calls import Calls
 from .claim_size import ClaimSize
 from .holding import HoldPolicy, KnownLimits, PassedOver
 
 if TYPE_CHECKING:
-    from ..async_dispatcher import Dispatcher
     from ..blocking_sqlite import BlockingSqliteDispatcher
 
 # How often the leases that wait are checked, in seconds.
@@ -140,10 +140,17 @@ class HeldLeases:
 class ClaimAhead:
     """Claims ahead on an event loop, in the background. `take` works in any thread, the rest only on the loop."""
 
-    def __init__(self, dispatcher: Dispatcher, size: int, statements: Statements) -> None:
-        self._dispatcher = dispatcher
+    def __init__(
+        self,
+        calls: Calls,
+        backend: Backend,
+        submit_claim: Callable[[Claim], ClaimFuture],
+        start: Callable[[Operation], None],
+        size: int,
+    ) -> None:
+        self._calls, self._backend, self._submit_claim, self._start = calls, backend, submit_claim, start
         self._size = size
-        self._held = HeldLeases(self._unclaim_soon, statements)
+        self._held = HeldLeases(self._unclaim_soon, backend.statements)
         # Only claims that have met a slow link have an entry.
         self._sizes: dict[Arguments, ClaimSize] = {}
         # None stands for a refill that is about to start.
@@ -159,26 +166,26 @@ class ClaimAhead:
         lease = self._held.take(arguments)
         if lease is not None and arguments not in self._refills and self._held.count(arguments) <= self._size // 2:
             self._refills.setdefault(arguments, None)
-            self._dispatcher.call_soon(lambda: self._refill(arguments))
+            self._calls.call_soon(lambda: self._refill(arguments))
         return lease
 
     async def fill(self, like: Claim) -> None:
         """Claim leases unless some wait. Cancelling this does not cancel the claim, which serves others too."""
-        until = self._dispatcher.set_call_deadline(like)
+        until = self._calls.set_call_deadline(like)
         self._start_unclaims()
         if self._unclaimed is not None and not self._unclaimed.done():
             # Until then, a claim would not find these groups.
-            timeout = self._dispatcher.timeout
+            timeout = self._backend.timeout
             await asyncio.wait((self._unclaimed,), timeout=None if timeout == math.inf else timeout)
         arguments = _arguments(like)
         if not self._held.count(arguments):
             refill = self._refill(arguments)
             # In an outage, the claim ends first and has the better error.
-            left = max(until - time.monotonic(), self._dispatcher.timeout) + 2 * CHECK_INTERVAL
+            left = max(until - time.monotonic(), self._backend.timeout) + 2 * CHECK_INTERVAL
             await asyncio.wait((refill,), timeout=None if left == math.inf else left)
             if not refill.done():
                 raise OutcomeUnknown(
-                    f"no result within {self._dispatcher.timeout:g} s; the claim continues, and later calls get its "
+                    f"no result within {self._backend.timeout:g} s; the claim continues, and later calls get its "
                     "messages"
                 )
             # A caller that has time left claims by itself.
@@ -195,9 +202,9 @@ class ClaimAhead:
         size = self._sizes.get(arguments) or ClaimSize(arguments[1])
         try:
             if room := min(size.limit, self._size - self._held.count(arguments)):
-                leases = await self._dispatcher.submit_claim(_new_claim(arguments, room))
+                leases = await self._submit_claim(_new_claim(arguments, room))
                 self._held.add(arguments, leases)
-                size.learn(room, leases, self._dispatcher.download_since(began))
+                size.learn(room, leases, self._backend.download_since(began))
                 if size.is_slow:
                     self._sizes[arguments] = size
         except RqfastError as error:
@@ -216,18 +223,18 @@ class ClaimAhead:
 
     async def _read(self, query: Query[None]) -> None:
         with suppress(RqfastError):  # The claims report that the database does not answer.
-            await self._dispatcher.query(query)
+            await self._calls.query(query)
 
     def _unclaim_soon(self, lease: Lease[Any]) -> None:
         self._to_unclaim.append(lease)
-        self._dispatcher.call_soon(self._start_unclaims)
+        self._calls.call_soon(self._start_unclaims)
 
     def _start_unclaims(self) -> None:
         while self._to_unclaim:
             settlement = unclaim(self._to_unclaim.popleft())
             self._unclaimed = settlement.future = asyncio.get_running_loop().create_future()
             self._unclaimed.add_done_callback(lambda done: done.cancelled() or done.exception())
-            self._dispatcher.start(settlement)
+            self._start(settlement)
 
     async def close(self) -> None:
         """Unclaim all leases."""

@@ -11,7 +11,7 @@ import logging
 import math
 import random
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..._core import AdminOperation
 from ...backends.base import Backend, Query, Rows
@@ -19,11 +19,9 @@ from ...backends.clock import QueueClock
 from ...errors import Closed, RqfastError
 from ...schedules import MAX_LATE, Rule
 from ...sql import Statements
+from .calls import Calls
 from .jobs import Job, run_job_async
 from .time_of_day import TimeOfDay
-
-if TYPE_CHECKING:
-    from ..async_dispatcher import Dispatcher
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -124,15 +122,15 @@ class DueTimers:
 class Timers:
     """Runs the timers of one async transport."""
 
-    def __init__(self, dispatcher: Dispatcher, backend: Backend, due: DueTimers) -> None:
-        self._dispatcher = dispatcher
+    def __init__(self, calls: Calls, backend: Backend, due: DueTimers) -> None:
+        self._calls = calls
         self._backend = backend
         self._due = due
         self._running: asyncio.Task[None] | None = None
 
     def start(self, at_once: bool = False) -> asyncio.Task[None] | None:
         """Run the due timers in the background. Return the task, or None if this client ignores them."""
-        if self._running is None and not self._due.are_ignored and not self._dispatcher.closed:
+        if self._running is None and not self._due.are_ignored and not self._calls.closed:
             self._running = asyncio.ensure_future(self._run(at_once))
             self._running.add_done_callback(self._on_done)
         return self._running
@@ -151,7 +149,7 @@ class Timers:
         await run_job_async(self._due.run(self._backend.now()), self._carry_out)
 
     async def _carry_out(self, need: Query[Any] | AdminOperation[Any]) -> Any:
-        return await (self._dispatcher.query(need) if isinstance(need, Query) else self._dispatcher.submit(need))
+        return await (self._calls.query(need) if isinstance(need, Query) else self._calls.submit(need))
 
     async def close(self) -> None:
         """Stop."""

@@ -7,19 +7,19 @@ import logging
 import math
 import time
 from asyncio import Future
+from collections.abc import Callable
 from copy import copy
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from ..._core import Claim, Transaction
+from ..._core import Batcher, Claim, Transaction
 from ...backends.base import Backend, Query
 from ...call_future import cancel_tasks
 from ...errors import Closed, RqfastError
 from . import notify
+from .calls import Calls
 from .claim_steps import ClaimSteps, FindWork, Next, RunTimers
 from .jobs import run_job_async
-
-if TYPE_CHECKING:
-    from ..async_dispatcher import Dispatcher
+from .timers import Timers
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -37,8 +37,16 @@ class WaitingClaims:
     `ClaimSteps` decides what each does next.
     """
 
-    def __init__(self, dispatcher: Dispatcher, backend: Backend, steps: ClaimSteps) -> None:
-        self._dispatcher = dispatcher
+    def __init__(
+        self,
+        calls: Calls,
+        backend: Backend,
+        batcher: Batcher,
+        start: Callable[[Claim], None],
+        steps: ClaimSteps,
+        timers: Timers,
+    ) -> None:
+        self._calls, self._batcher, self._start, self._timers = calls, batcher, start, timers
         self._backend = backend
         self._steps = steps
         self._indexes = steps.indexes
@@ -56,14 +64,14 @@ class WaitingClaims:
     def start(self, claim: Claim) -> None:
         """Take the first step of a claim."""
         claim.follow_all()
-        self._dispatcher.set_call_deadline(claim)
-        if self._steps.first(claim, self._dispatcher.has_waiting) is Next.SEND:
-            claim.deadline = time.monotonic() + self._dispatcher.timeout
+        self._calls.set_call_deadline(claim)
+        if self._steps.first(claim, self._batcher.waiting() > 0) is Next.SEND:
+            claim.deadline = time.monotonic() + self._backend.timeout
             if claim.group_filter is not None:
                 self._indexes.choose(claim)
                 # A busy worker never polls, so it checks here.
                 self._check_prefixes([claim])
-            self._dispatcher.start(claim)
+            self._start(claim)
         else:
             self._add(claim)
 
@@ -91,14 +99,14 @@ class WaitingClaims:
 
     async def _carry_out(self, need: FindWork | RunTimers | Query[Any] | Transaction) -> Any:
         """Return what a job of `ClaimSteps` needs."""
-        await self._dispatcher.opened()
+        await self._calls.opened()
         if isinstance(need, FindWork):
             return await self._backend.find_work(need.filters)
         if isinstance(need, RunTimers):
-            return await self._dispatcher.timers.run(need.at_once)
+            return await self._timers.run(need.at_once)
         if isinstance(need, Query):
             return await self._backend.query(need)
-        self._creating = self._dispatcher.submit(need, need)
+        self._creating = self._calls.submit(need, need)
         return await self._creating
 
     async def _choose_indexes(self, claims: list[Claim]) -> None:
@@ -130,7 +138,7 @@ class WaitingClaims:
                 claim.resolve(claim.empty())
             else:
                 claim.deadline = float("inf")
-                self._dispatcher.set_call_deadline(claim)
+                self._calls.set_call_deadline(claim)
                 self._add(claim)
 
     def on_published(self, max_priority: int) -> None:
@@ -151,8 +159,8 @@ class WaitingClaims:
 
     def _send(self, claim: Claim, now: float) -> None:
         claim.has_polled = False
-        claim.deadline = min(now + self._dispatcher.outgoing.timeout, claim.call_deadline)
-        self._dispatcher.start(claim)
+        claim.deadline = min(now + self._backend.outage_timeout, claim.call_deadline)
+        self._start(claim)
 
     def on_notified(self) -> None:
         """Poll soon, because this process published a message. Works in any thread."""
@@ -194,7 +202,7 @@ class WaitingClaims:
         finally:
             self._task = None
             # Cancelled from outside, such as by a test that cancels all tasks. The claims still need a poll.
-            if self._claims and not self._dispatcher.closed:
+            if self._claims and not self._calls.closed:
                 self._add(self._claims.pop())
 
     async def _poll(self) -> None:
@@ -204,9 +212,9 @@ class WaitingClaims:
         if not polled:
             return
         # Look at these first. One that ends during the poll may have come too late for it.
-        unfinished = None if all(claim.may_overtake for claim in polled) else self._dispatcher.unfinished_calls()
+        unfinished = None if all(claim.may_overtake for claim in polled) else self._batcher.unfinished_calls()
         try:
-            await self._dispatcher.opened()
+            await self._calls.opened()
             await self._choose_indexes(polled)
             has_work = await run_job_async(self._steps.poll(polled), self._carry_out)
         except BaseException:

@@ -1,0 +1,415 @@
+"""Sends the batches of an event loop, from the opening of the backend until the last one has ended.
+
+At the end of each iteration of the event loop, its calls are sent together. If the window of requests has no room, the
+next batch fills meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Callable, Sequence
+from copy import copy
+from typing import Any, Protocol
+
+from .._core import (
+    Batch,
+    Batcher,
+    Claim,
+    FutureFactory,
+    Operation,
+    Reply,
+    ReplySummary,
+    Submitter,
+    hold_worker_claims,
+    one_per_run,
+    unclaim,
+)
+from ..backends.base import Backend, Lane
+from ..call_future import BatchedFuture, cancel_tasks
+from ..errors import Closed, OutcomeUnknown, RqfastError, Unavailable, Undecided
+from .deadlines import Deadlines
+from .producers.outgoing import RETRY_DELAY, Outgoing
+from .producers.publish_soon_async import TaskOutgoing
+
+EXPIRY_INTERVAL = 0.1
+# uvloop would run a shorter timer at once, again and again.
+MIN_PAUSE = 0.0006
+# If a timer is later than this, in seconds, the loop was blocked.
+MAX_LATENESS = 0.25
+
+log: logging.Logger = logging.getLogger("rqfast")
+
+
+class ClaimWork(Protocol):
+    """What claims still have to do after a reply.
+
+    Attributes:
+        tasks: the tasks that extend or return leases.
+        refreshing: the claims whose leases are being extended.
+    """
+
+    tasks: set[asyncio.Task[None]]
+    refreshing: set[Claim]
+
+    def on_commit(self, batch: Batch, summary: ReplySummary) -> int | None:
+        """Process a reply. Return the min_priority for a cleanup with the next request, if one is due."""
+
+
+class BatchSender:
+    """The batches in flight of one dispatcher.
+
+    Attributes:
+        loop: the event loop, from its first use on.
+        is_open: whether the backend is open.
+        closed: whether closing has begun.
+        stopped: whether nothing is sent any more.
+        drain_until: the monotonic time at which closing stops waiting for calls. Any thread may make it earlier.
+    """
+
+    def __init__(
+        self, backend: Backend, batcher: Batcher, submitter: Submitter, outgoing: Outgoing, claims: ClaimWork
+    ) -> None:
+        self._backend, self._batcher, self._submitter, self._claims = backend, batcher, submitter, claims
+        self._outgoing, self._streams = outgoing, outgoing.streams
+        self._serves_threads = not isinstance(outgoing, TaskOutgoing)
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self.is_open: bool = False
+        self._opening: asyncio.Task[None] | None = None
+        self._in_flight: dict[Batch, tuple[Lane, asyncio.Task[None]]] = {}
+        self.deadlines: Deadlines = Deadlines(backend, self._batcher, self._outgoing, self._in_flight)
+        self._expiry_timer: asyncio.TimerHandle | None = None
+        self._pause_timer: asyncio.TimerHandle | None = None
+        # The batches that were in flight when stale leases arrived. Theirs may have ended by now, so nothing follows
+        # them. Otherwise a claim would take the messages that are still on their way.
+        self._stale_batches: set[Batch] = set()
+        self._cleanup_priority: int | None = None
+        self._upkeep: asyncio.Task[None] | None = None
+        self.closed: bool = False
+        self.drain_until: float = math.inf
+        self.stopped: bool = False
+
+    def bind(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = loop
+        self.futures: FutureFactory = FutureFactory(BatchedFuture, loop)
+
+    # -- opening --------------------------------------------------------------------------------------------
+
+    async def opened(self) -> None:
+        """Wait until the backend is open. Raise the error that keeps it from opening."""
+        if self.is_open:
+            return
+        opening = self._begin_to_open()
+        # Do not await the task itself: a cancelled caller must not cancel the opening of the others.
+        await asyncio.wait((opening,))
+        if opening.cancelled():
+            raise Closed("the transport was closed while it was opening")
+        opening.result()
+
+    def _begin_to_open(self) -> asyncio.Task[None]:
+        if self._opening is None:
+            self._outgoing.stalled_since = min(self._outgoing.stalled_since, time.monotonic())
+            self._opening = asyncio.ensure_future(self._backend.open())
+            self._opening.add_done_callback(self._on_opened)
+        return self._opening
+
+    def _on_opened(self, task: asyncio.Task[None]) -> None:
+        self._opening = None
+        if task.cancelled():
+            self._reject(self._batcher.drain(), Closed("the transport was closed while it was opening"))
+            return
+        error = task.exception()
+        if error is None:
+            self.is_open = True
+            self._outgoing.on_progress()
+            self.send_next()
+        elif isinstance(error, Unavailable) and self._streams.active:
+            # The calls of streams outlast this outage too.
+            self._outgoing.on_outage(error)
+            self._reject(self._drain_unless(lambda operation: operation.has_stream), error)
+            task.get_loop().call_later(RETRY_DELAY, self.send_next)
+        elif isinstance(error, RqfastError):
+            self._reject(self._batcher.drain(), error)
+        else:
+            wrapped = RqfastError(f"the transport could not be opened: {error!r}")
+            wrapped.__cause__ = error
+            self._reject(self._batcher.drain(), wrapped)
+
+    # -- sending batches ------------------------------------------------------------------------------------
+
+    def schedule(self) -> None:
+        assert self.loop is not None
+        self.loop.call_soon(self.send_next)
+
+    def send_next(self, idle: asyncio.Task[None] | None = None) -> Batch | None:
+        """Send the next batch if the window has room. An `idle` task that asks must send the batch itself."""
+        self._submitter.allow_wake()
+        try:
+            return self._send_next(idle) if self._batcher.waiting() or not (self.stopped or self.closed) else None
+        finally:
+            if self._streams.active:
+                # Send first. A producer that wakes up keeps the processor for its next rows.
+                asyncio.get_running_loop().call_soon(self._outgoing.update)
+
+    def _send_next(self, idle: asyncio.Task[None] | None) -> Batch | None:
+        if self._expiry_timer is None and self.loop is not None:
+            self._expiry_timer = self.loop.call_later(EXPIRY_INTERVAL, self._expire_operations)
+        if not self.is_open:
+            self._begin_to_open()
+            return None
+        if not self._batcher.waiting() or (self._in_flight and not self._has_room()):
+            return None
+        self._batcher.max_size = self._backend.max_request_size
+        if self._claims.refreshing:
+            # The extensions may need several requests, and a claim in between would take the leases that have ended.
+            hold_worker_claims(self._batcher)
+        batch = self._batcher.next_batch()
+        if batch is None:
+            return None
+        batch.since = min(time.monotonic(), self._outgoing.stalled_since)
+        # The timer may look at the lane before its task has started.
+        lane = self._backend.begin(batch, self._on_sent)
+        self._in_flight[batch] = lane, idle or asyncio.create_task(self._send_batches(batch), name="rqfast: lane")
+        return batch
+
+    def _has_room(self) -> bool:
+        """Return whether a batch may follow those in flight. If that is only a matter of time, try again then."""
+        pause = self._backend.pause() if self._pause_timer is None and not self._stale_batches else math.inf
+        if 0 < pause < math.inf:
+            self._pause_timer = asyncio.get_running_loop().call_later(max(pause, MIN_PAUSE), self._after_pause)
+        return not pause
+
+    def _after_pause(self) -> None:
+        self._pause_timer = None
+        self._on_sent()
+
+    def _on_sent(self) -> None:
+        if self._batcher.waiting():
+            self.schedule()
+
+    async def _send_batches(self, batch: Batch | None) -> None:
+        """Send this batch and those that follow at once, so that a loop of calls needs only one task."""
+        task = asyncio.current_task()
+        if batch not in self._in_flight:
+            # An eager task starts before `send_next` has recorded it.
+            await asyncio.sleep(0)
+        while batch is not None:
+            await self._run_batch(self._in_flight[batch][0], batch)
+            batch = None  # Claims that nobody takes return their messages when they are freed.
+            if self._serves_threads and not self._batcher.waiting() and not self._streams.active:
+                return
+            # The callers that just got their results run first, so their next calls join those that wait.
+            self._submitter.hold_wake()
+            try:
+                await asyncio.sleep(0)
+            except asyncio.CancelledError:
+                self.schedule()
+                raise
+            batch = self.send_next(task)
+
+    async def _run_batch(self, lane: Lane, batch: Batch) -> None:
+        """Send a batch and give its operations their results."""
+        must_pause, began = False, time.monotonic()
+        try:
+            self._add_upkeep(batch)
+            reply = await self._send_until_decided(lane, batch)
+            self._batcher.max_size = self._backend.max_request_size
+            if reply is None:
+                self._on_not_applied(batch)
+            else:
+                self._outgoing.on_progress()
+                with self.futures:
+                    summary = self._backend.resolve(batch, reply)
+                self._after_commit(batch, summary)
+        except Unavailable as error:
+            if not self._batcher.make_room(batch, error):
+                self.deadlines.failed_at = time.monotonic()
+                must_pause = self._outgoing.on_unavailable(self._batcher, batch, error, began)
+        except RqfastError as error:
+            self._outgoing.on_progress()
+            if not self._batcher.separate(batch, error):
+                batch.reject(error)
+        except Exception as error:
+            # This is a bug in rqfast or in a library. Fail the callers, or they would wait forever.
+            log.exception("a request failed in an unexpected way")
+            wrapped = OutcomeUnknown(f"this call failed in an unexpected way, and may have taken effect: {error!r}")
+            wrapped.__cause__ = error
+            batch.reject(wrapped)
+        except BaseException:
+            # Cancelled, or interrupted by a signal handler. Fail the callers, or they would wait forever.
+            batch.reject(self._closed_error(lane))
+            raise
+        finally:
+            self._finish(batch)
+        if must_pause:
+            await asyncio.sleep(RETRY_DELAY)
+
+    def _add_upkeep(self, batch: Batch) -> None:
+        if not self.closed and self._backend.begin_upkeep() and (self._upkeep is None or self._upkeep.done()):
+            self._upkeep = asyncio.ensure_future(self._maintain())
+        if self._cleanup_priority is not None:
+            batch.cleanup_priority, self._cleanup_priority = self._cleanup_priority, None
+
+    async def _send_until_decided(self, lane: Lane, batch: Batch) -> Reply | None:
+        while True:
+            try:
+                return await lane.send(batch)
+            except Undecided as error:
+                self._outgoing.keep_waiting(
+                    self._batcher, batch, OutcomeUnknown(str(error)), self.deadlines.not_sent_error()
+                )
+                self._outgoing.update()
+                if not batch.has_callers:
+                    raise self.deadlines.not_sent_error() from error
+                await asyncio.sleep(RETRY_DELAY)
+
+    def _on_not_applied(self, batch: Batch) -> None:
+        """Send the calls of a batch again if they still have callers."""
+        if batch.size > self._batcher.max_size and batch.is_splittable:
+            # The database answers, but needs smaller requests.
+            self._outgoing.on_progress()
+        else:
+            self._outgoing.stalled_since = min(self._outgoing.stalled_since, batch.since)
+        if batch.has_callers:
+            self._batcher.put_back(batch)
+            return
+        for lease in one_per_run(batch.given_back()):
+            if lease.remaining():
+                self._batcher.add(unclaim(lease))
+        batch.reject(self._backend.unavailable("no caller waited for it any more"))
+
+    def _finish(self, batch: Batch) -> None:
+        self._batcher.finish(batch)
+        self._stale_batches.discard(batch)
+        self._in_flight.pop(batch)[0].end()
+        if self._pause_timer is not None:
+            self._pause_timer.cancel()
+            self._pause_timer = None
+        for later in self._in_flight:
+            # The time behind a request that was answered does not count.
+            later.since = min(time.monotonic(), self._outgoing.stalled_since)
+        if self._outgoing.stalled_since < math.inf and not (self._batcher.waiting() or self._in_flight):
+            self._outgoing.on_progress()
+
+    async def _maintain(self) -> None:
+        try:
+            await self._backend.maintain()
+        except Exception as error:  # also from the user's clock
+            log.warning("the hourly upkeep failed, and claims may be slow until it succeeds: %s", error)
+
+    def _closed_error(self, lane: Lane) -> RqfastError:
+        if lane.may_be_applied:
+            return OutcomeUnknown("the transport was closed while this call was in flight; it may have taken effect")
+        return Closed("the transport was closed before this call was sent; nothing was applied")
+
+    def _after_commit(self, batch: Batch, summary: ReplySummary) -> None:
+        if (cleanup_priority := self._claims.on_commit(batch, summary)) is not None:
+            self._cleanup_priority = cleanup_priority
+        if summary.next_step is not None:
+            summary.next_step.deadline = time.monotonic() + self._backend.timeout
+        if summary.stale_leases:
+            self._stale_batches.update(self._in_flight)
+        self._backend.hub.report_commit(batch)
+
+    async def wait_for_writes(self) -> None:
+        for batch in list(self._in_flight):
+            until = time.monotonic() + self._backend.timeout
+            while batch in self._in_flight:
+                if time.monotonic() > until:
+                    raise self.deadlines.not_sent_error()
+                await asyncio.sleep(RETRY_DELAY / 10)
+
+    # -- time-outs ------------------------------------------------------------------------------------------
+
+    def _expire_operations(self) -> None:
+        """Fail the operations that timed out. One timer serves all of them."""
+        assert self.loop is not None
+        assert self._expiry_timer is not None
+        lateness, self._expiry_timer = self.loop.time() - self._expiry_timer.when(), None
+        if lateness > MAX_LATENESS:
+            self.deadlines.postpone(lateness)
+        self._take_back_unstarted()
+        if self._backend.timeout < math.inf:
+            self.deadlines.expire(time.monotonic())
+        elif any(batch.since + EXPIRY_INTERVAL < time.monotonic() for batch in self._in_flight):
+            # In a file, deadlines count only if this slow batch gets no result.
+            self._batcher.set_deadlines(time.monotonic() + self._outgoing.timeout)
+        if self._streams.active:
+            self._outgoing.update()
+        if self._in_flight or self._batcher.waiting():
+            self._expiry_timer = self.loop.call_later(EXPIRY_INTERVAL, self._expire_operations)
+
+    def _take_back_unstarted(self) -> None:
+        """Free the lanes whose task was cancelled before it could start."""
+        for batch, (_, task) in list(self._in_flight.items()):
+            if task.done():
+                self._batcher.put_back(batch)
+                self._finish(batch)
+                self.schedule()
+
+    def _reject(self, operations: Sequence[Operation], error: RqfastError) -> None:
+        for operation in operations:
+            operation.reject_caller(copy(error))
+        self._outgoing.update()
+
+    # -- closing --------------------------------------------------------------------------------------------
+
+    def abort(self) -> None:
+        """Drop all calls, because their loop is closed."""
+        self.stopped = True
+        self._outgoing.abort()
+        self._batcher.drain()
+        self._in_flight.clear()
+        self._streams.advance()
+
+    async def drain(self, timeout: float) -> None:
+        """Send what was started, for `timeout` seconds or while streams make progress. Fail the rest."""
+        await cancel_tasks(self._upkeep)
+        self.drain_until = min(self.drain_until, time.monotonic() + timeout)
+        for batch in self._in_flight:
+            batch.reject_claims(Closed("this transport was closed while a claim was in flight"))
+        if self._opening is not None:
+            self._drain_unless(lambda operation: operation.is_wanted)
+            if not self._batcher.waiting():
+                self._opening.cancel()
+        while self._must_drain():
+            tasks: list[asyncio.Task[Any]] = [task for _, task in self._in_flight.values()]
+            tasks += self._claims.tasks
+            if self._opening is not None:
+                tasks.append(self._opening)
+            if not tasks:
+                self.send_next()
+                await asyncio.sleep(0 if self._in_flight else RETRY_DELAY / 10)
+                continue
+            await asyncio.wait(tasks, timeout=EXPIRY_INTERVAL, return_when=asyncio.FIRST_COMPLETED)
+        await cancel_tasks(*(task for _, task in self._in_flight.values()), *self._claims.tasks, self._opening)
+        self.stopped = True
+        self._take_back_unstarted()
+        self._reject(self._batcher.drain(), Closed("the transport was closed before this call was sent"))
+        if self._expiry_timer is not None:
+            self._expiry_timer.cancel()
+            self._expiry_timer = None
+
+    def _must_drain(self) -> bool:
+        self._take_back_unstarted()
+        now = time.monotonic()
+        if self._streams.active:
+            self.drain_until = max(self.drain_until, now + 2 * EXPIRY_INTERVAL)
+            return True
+        # Nobody needs the end of a request that has timed out.
+        is_sending = any(batch.has_callers or now < batch.since + self._backend.timeout for batch in self._in_flight)
+        return bool(is_sending or self._claims.tasks or self._batcher.waiting() or self._opening) and (
+            now < self.drain_until
+        )
+
+    def _drain_unless(self, stays: Callable[[Operation], bool]) -> list[Operation]:
+        """Remove and return the waiting operations for which `stays` is false."""
+        removed = []
+        for operation in self._batcher.drain():
+            if stays(operation):
+                self._batcher.add(operation)
+            else:
+                removed.append(operation)
+        return removed
