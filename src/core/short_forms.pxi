@@ -4,36 +4,6 @@
 # of the user, admin operations or the lines of limits. A file decides from the batch, which saves making a request.
 
 
-cdef SingleProgram _single_program(Batch batch, StatementTexts texts, str lane, long long number, str name):
-    # See `Batch.single`.
-    cdef SingleProgram program
-    if not _fits_single(batch, texts.state):
-        return None
-    program = SingleProgram.__new__(SingleProgram)
-    program._start_empty(texts)
-    if batch.publishes:
-        program._publish(batch.publishes[0])
-        return program
-    program._add_timed(CLOCK_STEP, [0.0, CLAIM_TURNS if batch.claim_sets else 0, 0.0])
-    if batch.acks:
-        program._ack(batch.acks[0])
-    if batch.claim_sets:
-        batch._name_claims(lane, number, name)
-        program._claim(batch.claim_sets[0])
-    program._add(SINGLE_END, [])
-    program._add(SINGLE_OUTCOME, [])
-    return program
-
-
-cdef bint _fits_single(Batch batch, ClientState state) except -1:
-    if (batch.others or batch.transactions or batch.has_options or batch.admin is not None
-            or batch.cleanup_priority is not None or len(batch.acks) + len(batch.publishes) > 1):
-        return False
-    if batch.acks and (<Settlement>batch.acks[0]).lease._run_id:
-        return False
-    return not batch.claim_sets or (not batch.publishes and _is_one_plain_claim_set(batch.claim_sets, state))
-
-
 def shortest_program(StatementTexts texts not None, Request request not None, double now):
     """Return the program that costs rqlite least for this request. `now` is an estimate of the queue's time."""
     cdef StoredProgram program
