@@ -228,7 +228,7 @@ cdef class Batch:
         """Set the deadline of operations without one."""
         cdef Operation call
         for call in self.calls():
-            call._set_deadline(deadline)
+            _set_deadline_unless_started(call, deadline)
 
     def all_expired(self, double now, double grace=-INFINITY):
         """Return whether every waiting caller is past its deadline. No message is before `grace`."""

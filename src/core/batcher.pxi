@@ -280,7 +280,7 @@ cdef class Batcher:
         self._remove_refused()
         found = set()
         for call in self.calls.to_list():
-            call._set_deadline(default_deadline)
+            _set_deadline_unless_started(call, default_deadline)
             if call._is_late(now, grace):
                 found.add(call)
         return self.calls.remove(found)
@@ -295,8 +295,7 @@ cdef class Batcher:
         """Give a deadline to the waiting operations without one, except those of streams."""
         cdef Operation call
         for call in self.calls.to_list():
-            if call.stream is None and not -INFINITY < call.deadline < INFINITY:
-                call.deadline = deadline
+            _set_deadline_unless_limited(call, deadline)
 
     cdef int _remove_refused(self) except -1:
         # Fail the calls that were given up or are behind a fence. Each failure may stop further calls.

@@ -173,13 +173,13 @@ cdef class Operation:
     """What one caller asked for, with its future and its deadline.
 
     `future` is None if nobody waits, as for an unclaim. In a `ResultList`, the result goes to position `pos`.
-    If `deadline` is -inf, the timeout starts when the clock is next read. A call of a `stream` has none.
+    deadlines.pxi sets and explains `deadline`.
     `made` is its number among all operations of the process. `is_sent` is True while it is in a batch.
     With `has_grace`, it outlasts its deadline while the requests make progress, as a message does.
     """
 
     cdef public object future
-    cdef public double deadline
+    cdef readonly double deadline
     cdef int kind
     cdef GroupState group_state
     cdef ResultList many
@@ -196,7 +196,7 @@ cdef class Operation:
         global _calls_made
         _calls_made += 1
         self.made = _calls_made
-        self.deadline = -INFINITY
+        _init_deadline(self)
 
     def report_to(self, ResultList many, Py_ssize_t pos):
         """Report to position `pos` of `many`, not to a future."""
@@ -234,10 +234,6 @@ cdef class Operation:
     def is_abandoned(self):
         """True if the caller was cancelled or has its result."""
         return self._is_abandoned()
-
-    cdef void _set_deadline(self, double deadline):
-        if self.deadline == -INFINITY:
-            self.deadline = deadline
 
     cdef bint _is_abandoned(self) except -1:
         if self.many is not None:
@@ -393,12 +389,6 @@ cdef class Settlement(Operation):
             return OutOfOrder(self.lease.seq, self.lease.group_id)
         return LeaseLost(self.lease.seq, self.lease.group_id, _OPERATION_NAMES[self.op])
 
-    cdef void _set_deadline(self, double deadline):
-        # The attached claim has waited as long.
-        Operation._set_deadline(self, deadline)
-        if self.next_claim is not None:
-            self.next_claim._set_deadline(deadline)
-
     cdef Py_ssize_t _size(self) except -1:
         size = len(self.lease.group_id) + len(self.lease.token) + 24
         if type(self.argument) is str:
@@ -457,8 +447,8 @@ cdef class Claim(Operation):
     cdef readonly Py_ssize_t runs
     cdef readonly Py_ssize_t depth
     cdef public tuple group_filter
-    cdef public double wait_until
-    cdef public double call_deadline
+    cdef readonly double wait_until
+    cdef readonly double call_deadline
     cdef public bint has_polled
     cdef public bint is_ended
     cdef public bint is_ahead
@@ -474,7 +464,7 @@ cdef class Claim(Operation):
 
     def __cinit__(self):
         self.kind = IS_CLAIM
-        self.wait_until = self.call_deadline = -INFINITY
+        _init_claim_times(self)
 
     def __init__(self, str worker not None, double visibility, int min_priority, Py_ssize_t limit, bint wants_list,
                  bint run=False, tuple group_filter=None, Py_ssize_t runs=0, Py_ssize_t depth=0):
@@ -577,7 +567,7 @@ def unclaim(Lease lease not None, double delay=0.0):
         call.unused_turn = turn
     else:
         call = Settlement(lease, OP_UNCLAIM, turn)
-    call.deadline = float("inf")
+    _remove_deadline(call)
     return call
 
 

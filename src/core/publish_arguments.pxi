@@ -146,5 +146,5 @@ def collect_results(future, list calls not None, double deadline):
     for call in calls:
         call.many = many
         call.pos = position
-        call.deadline = deadline
+        _set_deadline(call, deadline)
         position += 1

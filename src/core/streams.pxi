@@ -302,7 +302,7 @@ cdef class Stream:
     cdef int _add(self, Operation call) except -1:
         PyObject_GC_UnTrack(call)
         call.stream = self
-        call.deadline = INFINITY
+        _remove_deadline(call)
         if not self.calls.size():
             self.streams.active[self] = None
         self.calls.append(call)

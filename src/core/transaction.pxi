@@ -94,13 +94,6 @@ cdef class Transaction(Operation):
     def __len__(self):
         return (len(self.settlements) + len(self.publishes)) or 1
 
-    def set_deadline(self, double deadline):
-        """Set the deadline of all parts."""
-        cdef Operation call
-        self.deadline = deadline
-        for call in self.settlements + self.publishes:
-            call.deadline = deadline
-
     cdef bint _needs_any(self, set lost) except -1:
         # None means all acks.
         return any([lost is None or place in lost for place in self._positions_of(True)])

@@ -8,7 +8,18 @@ from collections.abc import Iterable, Sequence
 from itertools import groupby
 from typing import Any
 
-from rqfast._core import ACK, AdminOperation, Batch, Batcher, Claim, Operation, Publish, Settlement, Transaction
+from rqfast._core import (
+    ACK,
+    AdminOperation,
+    Batch,
+    Batcher,
+    Claim,
+    Operation,
+    Publish,
+    Settlement,
+    Transaction,
+    share_deadline,
+)
 
 Row = list[Any]
 
@@ -73,10 +84,9 @@ class Client:
 
     def add(self, call: Operation) -> None:
         """Add an operation."""
-        call.deadline = math.inf
+        share_deadline(call, math.inf)
         if isinstance(call, Transaction):
             self.transactions.append(call)
-            call.set_deadline(math.inf)
             self.pending += [*call.settlements, *call.publishes]
         else:
             self.pending.append(call)

@@ -34,6 +34,7 @@ from rqfast._core import (
     Transaction,
     make_publish,
     merge,
+    share_deadline,
     shortest_program,
 )
 from rqfast.dispatch.claims.timers import DueTimers
@@ -468,7 +469,7 @@ class World(Judge):
         lease = None if plan.ack is None else self._pick(plan.ack, keep=False)
         if lease is not None:
             settle = Settlement(lease, ACK)
-            settle.deadline = math.inf
+            share_deadline(settle, math.inf)
             settle.attach_claim(claim)
         return claim
 

@@ -15,6 +15,7 @@ from rqfast._core import (
     Publish,
     Settlement,
     make_publish,
+    share_deadline,
     unclaim,
 )
 
@@ -37,13 +38,15 @@ class Slot:
 
 def publish(group: str, event: Any = 1, *, deadline: float = 1e9, **options: Any) -> Publish:
     call = make_publish(group, event, **options)
-    call.future, call.deadline = Slot(), deadline
+    call.future = Slot()
+    share_deadline(call, deadline)
     return call
 
 
 def settle(group: str, seq: int, op: int = ACK, deadline: float = 1e9) -> Settlement:
     call = Settlement(Lease(seq, group, None, "~w:1"), op)
-    call.future, call.deadline = Slot(), deadline
+    call.future = Slot()
+    share_deadline(call, deadline)
     return call
 
 
@@ -118,13 +121,15 @@ def test_a_call_larger_than_the_bound_goes_alone() -> None:
 
 def operate(operation: str = "purge_queue", deadline: float = 1e9) -> AdminOperation:
     call = AdminOperation(operation, int)
-    call.future, call.deadline = Slot(), deadline
+    call.future = Slot()
+    share_deadline(call, deadline)
     return call
 
 
 def claim(deadline: float = 1e9) -> Claim:
     call = Claim("w", 60.0, 0, 1, False)
-    call.future, call.deadline = Slot(), deadline
+    call.future = Slot()
+    share_deadline(call, deadline)
     return call
 
 

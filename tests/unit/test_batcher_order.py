@@ -21,6 +21,7 @@ from rqfast._core import (
     Settlement,
     Transaction,
     make_publish,
+    share_deadline,
 )
 from rqfast.errors import TransactionRefused
 
@@ -71,14 +72,14 @@ class Run:
             call = self._note(AdminOperation("pause_queue", int), None)
         elif kind == "claim":
             call = Claim("w", 30.0, 0, 1, False)
-            call.deadline = 1e9
+            share_deadline(call, 1e9)
         else:
             acks = [self._settle(group, ACK) for group in how[0]]
             publishes = [self._publish(*one) for one in how[1]]
             if not acks and not publishes:
                 return
             call = Transaction(acks, publishes, [("own", ["SELECT 1"])] if how[2] else [])
-            call.set_deadline(1e9)
+            share_deadline(call, 1e9)
         self.batcher.add(call)
 
     def _publish(self, group: str, dedup_id: str | None) -> Publish:
@@ -93,7 +94,7 @@ class Run:
         return call
 
     def _note(self, call: Operation, names: set[str] | None) -> Operation:
-        call.deadline = 1e9
+        share_deadline(call, 1e9)
         self.made[id(call)] = len(self.calls), names
         self.calls.append(call)
         return call

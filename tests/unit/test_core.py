@@ -41,6 +41,7 @@ from rqfast._core import (
     make_publish,
     merge,
     result_rows,
+    share_deadline,
     slot_errors,
 )
 from rqfast.backends.rqlite.replies import RETURNING
@@ -76,7 +77,8 @@ class Answer:
 
 
 def waited_for(call: Operation) -> None:
-    call.future, call.deadline = Answer(), math.inf
+    call.future = Answer()
+    share_deadline(call, math.inf)
 
 
 def publish(group: str, size: int = 1, *, priority: int = 0, dedup: str | None = None) -> Publish:
@@ -104,7 +106,7 @@ def tied(group: str, seq: int) -> Claim:
     """Create a claim with `ack=`."""
     call = claim()
     ack = Settlement(Lease(seq, group, None, "~w:t"), ACK)
-    ack.deadline = math.inf
+    share_deadline(ack, math.inf)
     ack.attach_claim(call)
     return call
 
@@ -662,7 +664,7 @@ def test_calls_that_expire_or_are_drained_come_out_once() -> None:
     batcher = added(roomy(), *calls)
     assert batcher.expire(1e9) == []
     for call in calls[:1]:
-        call.deadline = 5.0
+        share_deadline(call, 5.0)
     assert batcher.expire(6.0) == calls[:1]
     assert len(batcher.drain()) == 3 and batcher.waiting() == 0
     assert batches(added(batcher, *calls)) == [[calls[0], calls[1], calls[3], calls[2]]] or batcher.waiting() == 0
@@ -671,7 +673,8 @@ def test_calls_that_expire_or_are_drained_come_out_once() -> None:
 def test_a_claim_has_waited_as_long_as_its_ack() -> None:
     call = tied("g", 1)
     assert call.ack is not None
-    call.deadline = call.ack.deadline = -math.inf
+    share_deadline(call, -math.inf)
+    share_deadline(call.ack, -math.inf)
     batcher = added(roomy(), call)
     batcher.expire(100.0, 110.0)
     batch = batcher.next_batch()

@@ -23,6 +23,7 @@ from rqfast._core import (
     ResultSlot,
     Settlement,
     one_per_run,
+    share_deadline,
 )
 
 RUN = "~w:lane.7.0+42"
@@ -34,7 +35,8 @@ def leases(*tokens: str) -> list[Lease[None]]:
 
 def settle(seq: int, op: int, token: str = RUN) -> Settlement:
     call = Settlement(Lease(seq, "g", None, token), op)
-    call.future, call.deadline = ResultSlot(), 1e9
+    call.future = ResultSlot()
+    share_deadline(call, 1e9)
     return call
 
 
@@ -87,7 +89,8 @@ def test_what_is_put_back_goes_together_as_one_call(op: int) -> None:
 def test_each_run_has_a_block_of_its_own() -> None:
     claims = [Claim("w", 30.0, 0, 10, True, run) for run in (False, True, False, True)]
     for claim in claims:
-        claim.future, claim.deadline = ResultSlot(), 1e9
+        claim.future = ResultSlot()
+        share_deadline(claim, 1e9)
     batcher = Batcher(100, 10_000)
     for claim in claims:
         batcher.add(claim)
@@ -100,10 +103,11 @@ def test_each_run_has_a_block_of_its_own() -> None:
 def run_claim(seq: int | None = None) -> Claim:
     """Create a claim of a run. With `seq`, it has an `ack=`."""
     claim = Claim("w", 30.0, 0, 10, True, True)
-    claim.future, claim.deadline = ResultSlot(), 1e9
+    claim.future = ResultSlot()
+    share_deadline(claim, 1e9)
     if seq is not None:
         ack = Settlement(Lease(seq, f"g{seq}", None, "~w:lane.8.0"), ACK)
-        ack.deadline = 1e9
+        share_deadline(ack, 1e9)
         ack.attach_claim(claim)
     return claim
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 import os
 import time
 import weakref
@@ -22,6 +21,8 @@ from .._core import (
     Transaction,
     collect_results,
     note_fork,
+    share_deadline,
+    start_timeout,
 )
 from ..backends.base import Backend, Query, Rows
 from ..call_future import CallFuture, TaskFuture
@@ -130,10 +131,9 @@ class Dispatcher:
     def submit(self, operation: Operation[R], transaction: Transaction | None = None) -> CallFuture[R]:
         """Run one operation, or the transaction that contains it."""
         future = operation.future = self.new_future()
-        operation.deadline = time.monotonic() + self.timeout
-        if transaction is not None:
-            transaction.set_deadline(operation.deadline)
-        self.start(operation if transaction is None else transaction)
+        call = operation if transaction is None else transaction
+        start_timeout(call, time.monotonic(), self.timeout)
+        self.start(call)
         return future
 
     def operate(self, operation: Operation[R]) -> CallFuture[R]:
@@ -174,7 +174,7 @@ class Dispatcher:
         if transaction is None:
             self.submitter.start_all(operations)
         else:
-            transaction.set_deadline(deadline)
+            share_deadline(transaction, deadline)
             self.start(transaction)
         return future
 
@@ -228,18 +228,6 @@ class Dispatcher:
     def has_failed_since(self, moment: float) -> bool:
         """Return whether a call has failed since this monotonic time, because the database did not answer."""
         return self.sender.deadlines.failed_at >= moment
-
-    def set_call_deadline(self, claim: Any) -> float:
-        """Set `claim.call_deadline` if it is not set yet, and return it.
-
-        It is when the claim must be finished. This includes the polls, and leases that must be extended or returned.
-        """
-        if claim.call_deadline == -math.inf and math.isfinite(claim.deadline):
-            claim.call_deadline = claim.deadline
-        elif claim.call_deadline == -math.inf:
-            claim.call_deadline = max(time.monotonic(), claim.wait_until) + self.outgoing.timeout
-        until: float = claim.call_deadline
-        return until
 
     # -- closing --------------------------------------------------------------------------------------------
 

@@ -25,6 +25,7 @@ from .._core import (
     Submitter,
     hold_worker_claims,
     one_per_run,
+    start_timeout,
     unclaim,
 )
 from ..backends.base import Backend, Lane
@@ -308,7 +309,7 @@ class BatchSender:
         if (cleanup_priority := self._claims.on_commit(batch, summary)) is not None:
             self._cleanup_priority = cleanup_priority
         if summary.next_step is not None:
-            summary.next_step.deadline = time.monotonic() + self._backend.timeout
+            start_timeout(summary.next_step, time.monotonic(), self._backend.timeout)
         if summary.stale_leases:
             self._stale_batches.update(self._in_flight)
         self._backend.hub.report_commit(batch)

@@ -21,6 +21,8 @@ from .._core import (
     ResultSlot,
     RowStream,
     Settlement,
+    Transaction,
+    start_timeout,
 )
 from ..backends.base import Backend, Query
 from ..backends.clock import QueueClock
@@ -162,6 +164,15 @@ class BlockingLoopDispatcher:
             for call in entry if isinstance(entry, list) else entry[2]:
                 call.reject(copy(error))
         self.outgoing.update()
+
+    def run(self, operation: Operation[R], transaction: Transaction | None = None) -> R:
+        """Run one operation, or the transaction that contains it, and return the operation's result."""
+        call = operation if transaction is None else transaction
+        slot = operation.future = new_slot()
+        start_timeout(call, time.monotonic(), self.timeout)
+        self.start((call,))
+        result: R = self.wait(slot)
+        return result
 
     def start(self, calls: Sequence[Operation]) -> None:
         self.check_thread()

@@ -22,9 +22,12 @@ from .._core import (
     ResultSlot,
     RowStream,
     Settlement,
+    Transaction,
     Unfinished,
     collect_results,
     one_per_run,
+    share_deadline,
+    start_timeout,
     unclaim,
 )
 from ..backends.base import Query
@@ -95,6 +98,15 @@ class BlockingSqliteDispatcher:
         self._retry_at = -math.inf
         self._sleeping = SleepingClaims()
         self._claim_ahead = BlockingClaimAhead(self, self._options.claim_ahead, self._runner.want)
+
+    def run(self, operation: Operation[R], transaction: Transaction | None = None) -> R:
+        """Run one operation, or the transaction that contains it, and return the operation's result."""
+        call = operation if transaction is None else transaction
+        slot = operation.future = ResultSlot()
+        start_timeout(call, time.monotonic(), self.timeout)
+        self.start((call,))
+        result: R = self.wait(slot)
+        return result
 
     def start(self, calls: Sequence[Operation]) -> None:
         """Queue calls. They run as soon as a thread waits for any call."""
@@ -314,7 +326,7 @@ class BlockingSqliteDispatcher:
         call.follow_all()
         for ack in acks[-1:]:
             ack.attach_claim(call)
-        call.deadline = time.monotonic() + self.timeout
+        start_timeout(call, time.monotonic(), self.timeout)
         return self._claim_until(call, acks[:-1], on_lost)
 
     def _claim_until(self, call: Claim, others: Sequence[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
@@ -346,7 +358,8 @@ class BlockingSqliteDispatcher:
                 break
             if step is Next.SLEEP:
                 self._sleep(steps.pause([call]), seen)
-                step, call.deadline = Next.POLL, time.monotonic() + self.timeout
+                start_timeout(call, time.monotonic(), self.timeout)
+                step = Next.POLL
         return []
 
     def _poll(self, call: Claim) -> Next:
@@ -398,7 +411,7 @@ class BlockingSqliteDispatcher:
         call.future, call.has_polled = slot, False
         collect_results(others, list(acks), call.deadline)
         if call.ack is not None:
-            call.ack.deadline = call.deadline
+            share_deadline(call.ack, call.deadline)
         outcomes: Sequence[Any] = ()
         try:
             self.start([*acks, call])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import math
 import secrets
 import time
 from array import array
@@ -243,7 +242,7 @@ class OperationFactory:
         wants_list: bool = True,
         run: bool = False,
     ) -> _core.Claim:
-        """Create a claim. `wait_until` is on the monotonic clock."""
+        """Create a claim. Its wait starts now."""
         worker = default_worker_id() if worker_id is None else _core.check_id(worker_id, "worker_id")
         call = _core.Claim(
             worker,
@@ -254,9 +253,7 @@ class OperationFactory:
             run,
             _chosen_groups(group_id, prefix),
         )
-        seconds = validation.wait(wait)
-        call.wait_until = time.monotonic() + seconds if seconds else -math.inf
-        call.deadline = math.inf
+        _core.start_wait(call, time.monotonic(), validation.wait(wait))
         return call
 
     def ack(self, lease: Any) -> _core.Settlement:

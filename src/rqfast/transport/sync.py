@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import Any, Generic, Literal, Self, overload
 
 from .. import validation
-from .._core import Claim, Lease, Operation, ResultSlot, Settlement, Transaction, collect_results
+from .._core import Claim, Lease, Operation, ResultSlot, Settlement, Transaction, collect_results, share_deadline
 from ..backends.base import Query
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
@@ -85,14 +85,7 @@ class Transport(Generic[T], metaclass=TransportType):
 
     def _run(self, operation: Operation[R], transaction: Transaction | None = None) -> R:
         """Run one operation, or the transaction that contains it."""
-        slot = self._dispatcher.new_slot()
-        operation.future = slot
-        operation.deadline = time.monotonic() + self._dispatcher.timeout
-        if transaction is not None:
-            transaction.set_deadline(operation.deadline)
-        self._dispatcher.start((operation if transaction is None else transaction,))
-        result: R = self._dispatcher.wait(slot)
-        return result
+        return self._dispatcher.run(operation, transaction)
 
     def _submit_all(self, operations: list[Any], transaction: Transaction | None = None) -> ResultSlot:
         """Start operations, or the transaction that they form. Return a slot for the list of their results."""
@@ -100,7 +93,7 @@ class Transport(Generic[T], metaclass=TransportType):
         deadline = time.monotonic() + self._dispatcher.timeout
         collect_results(slot, operations, deadline)
         if transaction is not None:
-            transaction.set_deadline(deadline)
+            share_deadline(transaction, deadline)
         try:
             self._dispatcher.start(operations if transaction is None else (transaction,))
         except BaseException:

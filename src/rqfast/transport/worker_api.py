@@ -24,6 +24,7 @@ from .._core import (
     ResultReader,
     Settlement,
     Transaction,
+    start_wait,
     unclaim,
 )
 from ..backends.base import Query, ReadFunction
@@ -115,7 +116,7 @@ class WorkerApi:
 
     def claim(self, claim: Claim, *, waits: bool, ahead_of: int = 0) -> ClaimFuture:
         """Run a claim. With `waits`, it waits for a message until `end_wait`. See `Claim` for `ahead_of`."""
-        claim.wait_until, claim.deadline = math.inf if waits else -math.inf, math.inf
+        start_wait(claim, time.monotonic(), math.inf if waits else 0.0)
         # A worker claims again anyway, and must not wait for a producer that shares its connection.
         claim.may_overtake = True
         # Giving up a reply that still arrives would only download its messages again.

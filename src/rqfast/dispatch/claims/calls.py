@@ -6,7 +6,7 @@ from asyncio import Future
 from collections.abc import Callable
 from typing import Any, Protocol, TypeVar
 
-from ..._core import Claim, Operation, Transaction
+from ..._core import Operation, Transaction
 from ...backends.base import Query
 from ...call_future import CallFuture
 
@@ -23,4 +23,3 @@ class Calls(Protocol):
     def submit(self, operation: Operation[R], transaction: Transaction | None = None) -> CallFuture[R]: ...
     def submit_all(self, operations: list[Any]) -> Future[list[Any]]: ...
     def call_soon(self, work: Callable[[], object]) -> None: ...
-    def set_call_deadline(self, claim: Claim) -> float: ...

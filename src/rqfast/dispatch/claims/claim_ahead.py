@@ -13,7 +13,16 @@ from copy import copy
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
 
-from ..._core import Claim, ClaimFuture, Lease, Operation, ResultSlot, unclaim
+from ..._core import (
+    Claim,
+    ClaimFuture,
+    Lease,
+    Operation,
+    ResultSlot,
+    start_call_timeout,
+    start_wait,
+    unclaim,
+)
 from ...backends.base import Backend, Query
 from ...call_future import cancel_tasks
 from ...errors import Closed, OutcomeUnknown, RqfastError
@@ -43,7 +52,8 @@ def _new_claim(arguments: Arguments, limit: int) -> Claim:
     worker, visibility, min_priority, groups = arguments
     claim = Claim(worker, visibility, min_priority, limit, True, False, groups)
     # If it finds nothing, the caller's own claim follows.
-    claim.deadline, claim.may_overtake, claim.has_grace = math.inf, True, True
+    start_wait(claim, time.monotonic(), 0.0)
+    claim.may_overtake = claim.has_grace = True
     return claim
 
 
@@ -171,7 +181,7 @@ class ClaimAhead:
 
     async def fill(self, like: Claim) -> None:
         """Claim leases unless some wait. Cancelling this does not cancel the claim, which serves others too."""
-        until = self._calls.set_call_deadline(like)
+        until = start_call_timeout(like, time.monotonic(), self._backend.outage_timeout)
         self._start_unclaims()
         if self._unclaimed is not None and not self._unclaimed.done():
             # Until then, a claim would not find these groups.

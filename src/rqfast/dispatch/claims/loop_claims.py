@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import time
 from asyncio import Future
 from collections.abc import Coroutine
@@ -19,6 +18,10 @@ from ..._core import (
     Settlement,
     Submitter,
     one_per_run,
+    share_deadline,
+    start_call_timeout,
+    start_timeout,
+    stop_wait,
     unclaim,
 )
 from ...backends.base import Backend
@@ -51,7 +54,7 @@ class LoopClaims:
         claim.wait_for(future, claimed)
         if ack is not None:
             ack.attach_claim(claim)
-            ack.deadline = time.monotonic() + self._backend.timeout
+            start_timeout(ack, time.monotonic(), self._backend.timeout)
         self.waiting.start(claim)
         return claimed
 
@@ -84,7 +87,7 @@ class LoopClaims:
             outcomes = await acks
             failure = first_failure(outcomes, on_lost)
             if failure is not None:
-                claim.wait_until = -math.inf
+                stop_wait(claim)
             try:
                 leases = await claimed
             except LeaseLost as error:
@@ -139,10 +142,13 @@ class LoopClaims:
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
 
+    def _call_deadline(self, claim: Claim) -> float:
+        return start_call_timeout(claim, time.monotonic(), self._backend.outage_timeout)
+
     async def _reject_claims(self, claims: list[Any], leases: list[Any]) -> None:
         """Fail the claims whose acknowledgement was lost, after their leases were returned."""
         try:
-            await self.unclaim(leases, max(self._calls.set_call_deadline(claim) for claim in claims))
+            await self.unclaim(leases, max(self._call_deadline(claim) for claim in claims))
         finally:
             for claim in claims:
                 if claim.ack is not None:  # not yet rejected by a time-out or by close()
@@ -151,7 +157,7 @@ class LoopClaims:
     def _refresh_leases(self, claim: Any, leases: list[Any]) -> None:
         """Extend leases that aged on their way, then give them to the caller."""
         # A claim that may overtake is not a call of the user, so it has no deadline to keep.
-        until = None if claim.may_overtake else self._calls.set_call_deadline(claim)
+        until = None if claim.may_overtake else self._call_deadline(claim)
         self.refreshing.add(claim)
         extending = self._start_settlements(extensions(claim, leases), until)
         self._run_in_background(self._resolve_extended(claim, leases, extending))
@@ -183,7 +189,10 @@ class LoopClaims:
         """Start settlements that no caller asked for, and return their futures."""
         for settlement in settlements:
             settlement.future = asyncio.get_running_loop().create_future()
-            settlement.deadline = time.monotonic() + self._backend.timeout if until is None else until
+            if until is None:
+                start_timeout(settlement, time.monotonic(), self._backend.timeout)
+            else:
+                share_deadline(settlement, until)
             self._submitter.start(settlement)
         return [settlement.future for settlement in settlements]
 

@@ -11,7 +11,16 @@ from collections.abc import Callable
 from copy import copy
 from typing import Any
 
-from ..._core import Batcher, Claim, Transaction
+from ..._core import (
+    Batcher,
+    Claim,
+    Transaction,
+    resume_timeout,
+    start_call_timeout,
+    start_timeout,
+    stop_wait,
+    suspend_timeout,
+)
 from ...backends.base import Backend, Query
 from ...call_future import cancel_tasks
 from ...errors import Closed, RqfastError
@@ -64,9 +73,9 @@ class WaitingClaims:
     def start(self, claim: Claim) -> None:
         """Take the first step of a claim."""
         claim.follow_all()
-        self._calls.set_call_deadline(claim)
+        start_call_timeout(claim, time.monotonic(), self._backend.outage_timeout)
         if self._steps.first(claim, self._batcher.waiting() > 0) is Next.SEND:
-            claim.deadline = time.monotonic() + self._backend.timeout
+            start_timeout(claim, time.monotonic(), self._backend.timeout)
             if claim.group_filter is not None:
                 self._indexes.choose(claim)
                 # A busy worker never polls, so it checks here.
@@ -88,7 +97,8 @@ class WaitingClaims:
 
     def end_wait(self, claim: Claim) -> None:
         """Let a claim return nothing instead of waiting. If it was sent, it still gets what it finds."""
-        claim.wait_until, claim.is_ended = -math.inf, True
+        stop_wait(claim)
+        claim.is_ended = True
         if claim in self._claims or claim in self._polled:
             claim.resolve(claim.empty())
 
@@ -137,8 +147,7 @@ class WaitingClaims:
             if self._steps.after_empty(claim) is Next.FINISH:
                 claim.resolve(claim.empty())
             else:
-                claim.deadline = float("inf")
-                self._calls.set_call_deadline(claim)
+                suspend_timeout(claim, time.monotonic(), self._backend.outage_timeout)
                 self._add(claim)
 
     def on_published(self, max_priority: int) -> None:
@@ -159,7 +168,7 @@ class WaitingClaims:
 
     def _send(self, claim: Claim, now: float) -> None:
         claim.has_polled = False
-        claim.deadline = min(now + self._backend.outage_timeout, claim.call_deadline)
+        resume_timeout(claim, now, self._backend.outage_timeout)
         self._start(claim)
 
     def on_notified(self) -> None:
