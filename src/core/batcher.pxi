@@ -110,6 +110,31 @@ cdef class Batcher:
             self.in_flight.append(batch)
         return batch
 
+    def lone_batch(self, Operation call not None):
+        """Return a batch of one publish, settlement or claim, or None if it has to respect other calls.
+
+        This changes nothing in the batcher, so any thread may call it.
+        """
+        cdef Batch batch
+        if self.in_flight or self.waiting() or self.streams.active or self.streams.fences:
+            return None
+        batch = Batch()
+        if call.kind == IS_PUBLISH:
+            batch.add_publish(<Publish>call)
+        elif call.kind == IS_SETTLE:
+            batch.add_settle(<Settlement>call)
+        elif call.kind == IS_CLAIM:
+            batch.add_claim(<Claim>call)
+            if (<Claim>call).ack is not None:
+                batch.add_settle((<Claim>call).ack)
+        return batch if batch.rows else None
+
+    def adopt(self, Batch batch not None):
+        """Count a `lone_batch` as in flight. Its calls have no sequence, so they precede all others."""
+        for call in batch.acks + batch.others + batch.publishes:
+            self.calls._join_group(call)
+        self.in_flight.append(batch)
+
     cdef bint _will_likely_fail(self, Batch batch) except -1:
         return batch.is_blamed() or (self.expects_rollback and batch.risky > 0)
 

@@ -90,6 +90,51 @@ class Lane(Protocol):
         """Give up the batch in flight, because no caller waits for it any more."""
 
 
+class LoneRequest(Protocol):
+    """A batch that its calling thread sends. `hand_over` and `end_copy` run on the loop, the rest in that thread.
+
+    Attributes:
+        began: the monotonic time at which it was made.
+        reply: is set just before `send` tries to keep the loan.
+        is_on_loop: the loop has taken over what is left to do.
+    """
+
+    batch: Batch
+    began: float
+    reply: Reply | None
+    is_on_loop: bool
+
+    def begin(self) -> bool:
+        """Take the loan for this request. Return False if another thread or the loop has it."""
+
+    def send(self, on_late: Callable[[], bool]) -> Reply | None:
+        """Send the first copy, and return its reply. Return None if the loop must continue, or already does.
+
+        While the reply is late, `on_late` is called many times a second. It returns True to give up this copy.
+        """
+
+    def on_interrupt(self) -> None:
+        """Note that an exception has ended the call."""
+
+    def hand_over(self, lane: Lane) -> None:
+        """Let a lane continue the request. The thread's copy stays open until `end_copy`."""
+
+    def end_copy(self) -> None:
+        """Give that lane the result of the thread's copy. If it has none, the reply counts as lost."""
+
+
+class Loan(Protocol):
+    """The right of blocking threads to send requests themselves, one at a time, `until` a monotonic time."""
+
+    until: float
+
+    def prepare(self, batch: Batch) -> LoneRequest | None:
+        """Return the request of a batch, or None if the loop must send it. This works in any thread."""
+
+    def recall(self) -> LoneRequest | None:
+        """End the loan. Return the request that a thread has begun and not finished."""
+
+
 class Backend(Protocol):
     """A database that runs batches for a dispatcher.
 
@@ -129,6 +174,10 @@ class Backend(Protocol):
     def pause(self) -> float:
         """Return the seconds until a batch may follow those in flight. Infinity means until one is sent or ends."""
         return math.inf
+
+    def lend(self) -> Loan | None:
+        """Return a loan if there can be one. No batch may be in flight, or begin before the loan is recalled."""
+        return None
 
     def begin(self, batch: Batch, on_sent: Callable[[], None]) -> Lane:
         """Put a batch behind those in flight, even before `send` runs. `on_sent` says that another one may follow."""

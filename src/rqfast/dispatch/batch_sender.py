@@ -28,7 +28,7 @@ from .._core import (
     start_timeout,
     unclaim,
 )
-from ..backends.base import Backend, Lane
+from ..backends.base import Backend, Lane, Loan, LoneRequest
 from ..call_future import BatchedFuture, cancel_tasks
 from ..errors import Closed, OutcomeUnknown, RqfastError, Unavailable, Undecided
 from .deadlines import Deadlines
@@ -40,6 +40,8 @@ EXPIRY_INTERVAL = 0.1
 MIN_PAUSE = 0.0006
 # If a timer is later than this, in seconds, the loop was blocked.
 MAX_LATENESS = 0.25
+# Threads send their calls themselves after this many lone ones, with at most this many seconds between them.
+MIN_LONE_CALLS, MAX_LONE_PAUSE = 3, 20.0
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -55,6 +57,9 @@ class ClaimWork(Protocol):
     tasks: set[asyncio.Task[None]]
     refreshing: set[Claim]
 
+    @property
+    def is_idle(self) -> bool: ...
+
     def on_commit(self, batch: Batch, summary: ReplySummary) -> int | None:
         """Process a reply. Return the min_priority for a cleanup with the next request, if one is due."""
 
@@ -64,6 +69,7 @@ class BatchSender:
 
     Attributes:
         loop: the event loop, from its first use on.
+        loan: lets blocking threads send lone calls while the loop has nothing to send.
         is_open: whether the backend is open.
         closed: whether closing has begun.
         stopped: whether nothing is sent any more.
@@ -77,6 +83,8 @@ class BatchSender:
         self._outgoing, self._streams = outgoing, outgoing.streams
         self._serves_threads = not isinstance(outgoing, TaskOutgoing)
         self.loop: asyncio.AbstractEventLoop | None = None
+        self.loan: Loan | None = None
+        self._lone_calls, self._lone_at = 0, -math.inf
         self.is_open: bool = False
         self._opening: asyncio.Task[None] | None = None
         self._in_flight: dict[Batch, tuple[Lane, asyncio.Task[None]]] = {}
@@ -155,8 +163,9 @@ class BatchSender:
                 asyncio.get_running_loop().call_soon(self._outgoing.update)
 
     def _send_next(self, idle: asyncio.Task[None] | None) -> Batch | None:
-        if self._expiry_timer is None and self.loop is not None:
-            self._expiry_timer = self.loop.call_later(EXPIRY_INTERVAL, self._expire_operations)
+        if self.loan is not None and self._batcher.waiting():
+            self.recall()
+        self._watch_deadlines()
         if not self.is_open:
             self._begin_to_open()
             return None
@@ -169,11 +178,15 @@ class BatchSender:
         batch = self._batcher.next_batch()
         if batch is None:
             return None
-        batch.since = min(time.monotonic(), self._outgoing.stalled_since)
+        self._begin(batch, time.monotonic(), idle)
+        return batch
+
+    def _begin(self, batch: Batch, since: float, idle: asyncio.Task[None] | None = None) -> Lane:
+        batch.since = min(since, self._outgoing.stalled_since)
         # The timer may look at the lane before its task has started.
         lane = self._backend.begin(batch, self._on_sent)
         self._in_flight[batch] = lane, idle or asyncio.create_task(self._send_batches(batch), name="rqfast: lane")
-        return batch
+        return lane
 
     def _has_room(self) -> bool:
         """Return whether a batch may follow those in flight. If that is only a matter of time, try again then."""
@@ -198,6 +211,8 @@ class BatchSender:
             await asyncio.sleep(0)
         while batch is not None:
             await self._run_batch(self._in_flight[batch][0], batch)
+            if self._serves_threads:
+                self._lend_if_alone(batch)
             batch = None  # Claims that nobody takes return their messages when they are freed.
             if self._serves_threads and not self._batcher.waiting() and not self._streams.active:
                 return
@@ -223,7 +238,7 @@ class BatchSender:
                 self._outgoing.on_progress()
                 with self.futures:
                     summary = self._backend.resolve(batch, reply)
-                self._after_commit(batch, summary)
+                self.after_commit(batch, summary)
         except Unavailable as error:
             if not self._batcher.make_room(batch, error):
                 self.deadlines.failed_at = time.monotonic()
@@ -305,7 +320,7 @@ class BatchSender:
             return OutcomeUnknown("the transport was closed while this call was in flight; it may have taken effect")
         return Closed("the transport was closed before this call was sent; nothing was applied")
 
-    def _after_commit(self, batch: Batch, summary: ReplySummary) -> None:
+    def after_commit(self, batch: Batch, summary: ReplySummary) -> None:
         if (cleanup_priority := self._claims.on_commit(batch, summary)) is not None:
             self._cleanup_priority = cleanup_priority
         if summary.next_step is not None:
@@ -322,7 +337,38 @@ class BatchSender:
                     raise self.deadlines.not_sent_error()
                 await asyncio.sleep(RETRY_DELAY / 10)
 
+    # -- lone calls of blocking threads ---------------------------------------------------------------------
+
+    def _lend_if_alone(self, ended: Batch) -> None:
+        now = time.monotonic()
+        is_alone = not (self._in_flight or self._batcher.waiting() or self._streams.active) and self._claims.is_idle
+        # Two rows can be one claim with its `ack=`.
+        is_lone_call = is_alone and ended.outcome is not None and ended.rows <= 2 and len(ended.calls()) == 1
+        earlier = self._lone_calls if now - self._lone_at < MAX_LONE_PAUSE else 0
+        self._lone_calls, self._lone_at = earlier + 1 if is_lone_call else 0, now
+        if self._lone_calls >= MIN_LONE_CALLS and self._cleanup_priority is None and not self.closed:
+            self.loan = self.loan or self._backend.lend()
+
+    def lone_request(self, call: Operation) -> LoneRequest | None:
+        """Return a request that the calling thread may send, or None unless the call is alone. Any thread may ask."""
+        loan = self.loan
+        return None if loan is None or (batch := self._batcher.lone_batch(call)) is None else loan.prepare(batch)
+
+    def recall(self) -> None:
+        """End the loan. If a thread is sending a request, that becomes the first batch in flight."""
+        loan, self.loan = self.loan, None
+        if loan is not None and (request := loan.recall()) is not None:
+            request.is_on_loop = True
+            self._batcher.adopt(request.batch)
+            # As on the loop, the time for which the thread was blocked does not count.
+            request.hand_over(self._begin(request.batch, max(request.began, time.monotonic() - MAX_LATENESS)))
+            self._watch_deadlines()
+
     # -- time-outs ------------------------------------------------------------------------------------------
+
+    def _watch_deadlines(self) -> None:
+        if self._expiry_timer is None and self.loop is not None:
+            self._expiry_timer = self.loop.call_later(EXPIRY_INTERVAL, self._expire_operations)
 
     def _expire_operations(self) -> None:
         """Fail the operations that timed out. One timer serves all of them."""
@@ -340,7 +386,7 @@ class BatchSender:
         if self._streams.active:
             self._outgoing.update()
         if self._in_flight or self._batcher.waiting():
-            self._expiry_timer = self.loop.call_later(EXPIRY_INTERVAL, self._expire_operations)
+            self._watch_deadlines()
 
     def _take_back_unstarted(self) -> None:
         """Free the lanes whose task was cancelled before it could start."""
@@ -367,6 +413,10 @@ class BatchSender:
 
     async def drain(self, timeout: float) -> None:
         """Send what was started, for `timeout` seconds or while streams make progress. Fail the rest."""
+        self.recall()
+        if self._serves_threads:
+            # Let the task of a recalled request start. Otherwise, it would count as one that was never sent.
+            await asyncio.sleep(0)
         await cancel_tasks(self._upkeep)
         self.drain_until = min(self.drain_until, time.monotonic() + timeout)
         for batch in self._in_flight:

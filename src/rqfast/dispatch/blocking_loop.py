@@ -35,6 +35,7 @@ from .combined_results import OnLost
 from .producers.outgoing import Steps
 from .producers.publish_many import LINGER
 from .producers.publish_soon import PublishFuture, ThreadOutgoing
+from .short_way import ShortWay
 from .threads.loop_thread import STOP_TIMEOUT, LoopThread, new_slot
 
 R = TypeVar("R")
@@ -80,6 +81,7 @@ class BlockingLoopDispatcher:
             self._thread = LoopThread()
         except OSError as error:
             raise Unavailable(f"no event loop could be opened ({error}); nothing was sent, try again") from error
+        self._short_way = ShortWay(backend, self._dispatcher.sender, self._dispatcher.claims, self._thread)
         try:
             self._thread.call(self._open)
         except BaseException:
@@ -113,6 +115,8 @@ class BlockingLoopDispatcher:
             self._reconnecting.setdefault(os.getpid(), NonReentrantLock()).run(self._reconnect)
         if self._thread.is_current_thread:
             raise RqfastError("a blocking call from rqfast's own loop thread would wait for itself; use another thread")
+        if self._short_way.sending:
+            self._short_way.step_aside()
 
     def _run_on_loop(self, start: Callable[[Any], None], what: Any, calls: Sequence[Operation]) -> None:
         """Run `start(what)` on the loop. It starts these calls."""
@@ -141,6 +145,8 @@ class BlockingLoopDispatcher:
         except RqfastError as error:
             self._reject_inbound(error)
             return
+        # A call that has left `_inbound`, but is not in the batcher yet, must not be overtaken on the short way.
+        self._dispatcher.sender.recall()
         # Sending from here saves an iteration of the loop.
         self._dispatcher.submitter.hold_wake()
         try:
@@ -170,8 +176,13 @@ class BlockingLoopDispatcher:
         call = operation if transaction is None else transaction
         slot = operation.future = new_slot()
         start_timeout(call, time.monotonic(), self.timeout)
-        self.start((call,))
-        result: R = self.wait(slot)
+        self.check_thread()
+        result: R
+        if not self._inbound and self._short_way.run(call, slot):
+            result = slot.result()
+        else:
+            self._launch(call)
+            result = self.wait(slot)
         return result
 
     def start(self, calls: Sequence[Operation]) -> None:
@@ -235,6 +246,23 @@ class BlockingLoopDispatcher:
         """Claim messages. See `LoopClaims.claim`."""
         self.check_thread()
         slot = call.future = self.new_slot()
+        # Other acks need the results of several calls, or a second claim.
+        is_one_call = not acks or (len(acks) == 1 and on_lost is None)
+        if is_one_call and self._dispatcher.claims.is_plain(call, bool(acks)) and not self._inbound:
+            try:
+                self._dispatcher.claims.prepare(call, *acks)
+                if self._short_way.run(call, slot):
+                    leases: list[Lease[Any]] = slot.result()
+                    return leases
+            except BaseException:
+                # Interrupted. The loop may be giving it a lease right now, so only the loop can look at the slot.
+                self._thread.call_soon(lambda: self._dispatcher.claims.unclaim_soon(slot.leases()))
+                raise
+        return self._claim_on_loop(call, slot, acks, on_lost)
+
+    def _claim_on_loop(
+        self, call: Claim, slot: BlockingResult, acks: list[Settlement], on_lost: OnLost | None
+    ) -> list[Lease[Any]]:
         started: list[ClaimFuture] = []
         lost: list[Exception] = []
 
@@ -304,6 +332,7 @@ class BlockingLoopDispatcher:
             return
         if self._thread.is_current_thread:
             raise RqfastError("close() from rqfast's own loop thread would wait for itself; use another thread")
+        self._short_way.step_aside()
         self._close_on_loop()
 
     def _close_on_loop(self) -> None:

@@ -1,4 +1,4 @@
-"""Checks that aiohttp has the undocumented parts that `post.py` and `connector.py` use."""
+"""Checks that aiohttp has the undocumented parts that `post.py`, `connector.py` and `lent_connection.py` use."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ CALLS: dict[str, tuple[int, tuple[str, ...]]] = {
     "client_proto.ResponseHandler.set_response_params": (1, ("read_until_eof", "auto_decompress")),
     "helpers.is_ip_address": (1, ()),
     "http.HttpProcessingError": (0, ()),
+    "http_parser.HttpResponseParserPy": (3, ("read_until_eof", "auto_decompress")),
 }
 
 

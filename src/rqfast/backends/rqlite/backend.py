@@ -25,6 +25,7 @@ from .http import EXECUTE, READ_SNAPSHOT, READ_WEAK, RqliteClient, deadline_in
 from .lane import Lane
 from .lane_reads import read_lane_numbers
 from .link import MAX_IN_FLIGHT
+from .loan import Lender, Loan
 from .replies import ReplyKind, too_large
 from .request_size import RequestSize
 from .setup import QueueSetup
@@ -82,6 +83,10 @@ class RqliteBackend(Backend):
             Lane(self._client, self.statements, self._texts, self._clock, options.dedup_window)
             for _ in range(MAX_IN_FLIGHT)
         ]
+        self._lender = Lender(self.lanes[0], self._upkeep)
+
+    def lend(self) -> Loan | None:
+        return self._lender.lend() if self.hub.path is None else None
 
     def pause(self) -> float:
         return self._window.pause(time.monotonic())
@@ -204,6 +209,7 @@ class RqliteBackend(Backend):
             start = await self._setup(self.timeout).prune(start)
 
     async def close(self) -> None:
+        await self._lender.close()
         await self.hub.close()
         with contextlib.suppress(Unavailable):
             await self._client.close()

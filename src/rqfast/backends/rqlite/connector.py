@@ -30,6 +30,8 @@ FRESH_ANSWER_WAIT = 0.25
 LOOKUP_INTERVAL = 1.0
 # Windows tries a closed port several times, and reports the refusal only after two seconds.
 CONNECT_TIMEOUT = 3.0
+# A connection is not used again after this many idle seconds, because a proxy may be about to close it.
+KEEP_ALIVE = 30.0
 
 
 @dataclass(slots=True)
@@ -87,8 +89,11 @@ class Connector(aiohttp.TCPConnector):
         # The monotonic time at which each connection was opened, by its protocol.
         self.opened_at: WeakKeyDictionary[Any, float] = WeakKeyDictionary()
         resolver = Resolver(knows_identity, self._ways)
-        super().__init__(limit=0, ssl=ssl or True, keepalive_timeout=30, use_dns_cache=False, resolver=resolver)
+        super().__init__(limit=0, ssl=ssl or True, keepalive_timeout=KEEP_ALIVE, use_dns_cache=False, resolver=resolver)
         self.is_working = False
+
+    def way_to(self, url: URL) -> Way:
+        return self._ways[url.raw_host, url.port]
 
     def distrust(self, node: str, peer: str) -> None:
         """Note that a node was silent at this IP address, or with "" at that of the newest connection.
@@ -96,15 +101,14 @@ class Connector(aiohttp.TCPConnector):
         A firewall that has forgotten one connection has usually forgotten all idle ones.
         """
         with suppress(ValueError):
-            url = URL(node)
-            way = self._ways[url.raw_host, url.port]
+            way = self.way_to(URL(node))
             way.silent_peers[peer or way.peer] = way.silent_at = time.monotonic()
 
     async def connect(
         self, req: aiohttp.ClientRequest, traces: list[Any], timeout: aiohttp.ClientTimeout
     ) -> Connection:
         """Return a new connection, or an idle one that is still trusted."""
-        way = self._ways[req.url.raw_host, req.url.port]
+        way = self.way_to(req.url)
         while True:
             connection = await super().connect(req, traces, timeout)
             if (transport := connection.transport) is None:

@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import Callable
 
-from ..._core import Batch, Claim, Program, Reply, Request, StatementTexts, Transaction, merge, shortest_program
+from ..._core import Batch, Claim, Program, Reply, Request, StatementTexts, Transaction, merge
 from ...errors import (
     DuplicateMessage,
     MalformedReply,
@@ -52,6 +52,7 @@ class Exchange:
         self._changed = asyncio.Event()
         self._flight = Flight(self._state, self._changed.set, batch.new_rows < batch.rows < MANY_ROWS)
         self._needs_line_objects = False
+        self._taken_over: Program | None = None
         # From then on, a large request is withdrawn for smaller ones instead of being repeated.
         self._slow_at = math.inf
         self._pause = FIRST_PAUSE
@@ -91,6 +92,19 @@ class Exchange:
             lane.spent = max(lane.spent, flight.number)
         lane.is_free = True
         self._window.end(flight, time.monotonic())
+
+    def take_over(
+        self, program: Program, needs_line_objects: bool, post: Post, body: int, sent_at: float
+    ) -> asyncio.Task[SendResult]:
+        """Continue a request whose first copy a calling thread has sent. Return the task for that copy's result."""
+        flight, silence = self._flight, time.monotonic() - sent_at
+        self._taken_over, self._needs_line_objects = program, needs_line_objects
+        flight.lane, flight.number, flight.body = self._lane.name, self._lane.number + 1, body
+        self._state.on(Event.TAKEN_OVER)
+        self._window.on_sent(flight, post, sent_at)
+        self._expect_reply(self._now() - silence, body)
+        self._copies.begin_wait(self._now(), max(0.0, SILENCE_TIMEOUT - silence))
+        return self._copies.start(post, program.names)
 
     async def send(self, batch: Batch) -> Reply | None:
         """Send the batch until its outcome is known. Return None if it was not applied and never will be.
@@ -139,7 +153,7 @@ class Exchange:
         return not (state.has_seen(Event.ABANDONED) and isinstance(error, Unavailable))
 
     async def _send_in_turn(self, batch: Batch) -> Reply | None:
-        program = None if self._window.is_first(self._flight) else await self._follow(batch)
+        program = self._taken_over if self._window.is_first(self._flight) else await self._follow(batch)
         if (after := self._flight.after) is not None and not after.state.is_applied:
             if after.state.may_be_applied and self._state.may_be_applied:
                 raise OutcomeUnknown("this call may have taken effect: it was sent behind one whose outcome is unknown")
@@ -221,7 +235,7 @@ class Exchange:
     async def _send_until_decided(self, batch: Batch, program: Program) -> Reply | None:
         lane = self._lane
         refusal: RqfastError | None = None
-        # A copy that was sent behind other requests may be open.
+        # A copy that was sent behind other requests, or by a calling thread, may be open.
         action = Action.WAIT if self._copies.posts else Action.SEND
         while action is not Action.GIVE_UP:
             action, result = await (self._wait(program) if action is Action.WAIT else self._send(batch, program))
@@ -368,16 +382,12 @@ class Exchange:
     # -- its copies -----------------------------------------------------------------------------------------
 
     def _next_program(self, batch: Batch) -> Program:
-        lane, window, texts = self._lane, self._window, self._lane.texts
-        had_line_objects = texts.has_line_objects
-        if window.is_first(self._flight) or not window.follows_large(self._flight):
-            program = shortest_program(texts, self._request(batch, texts, lane.spent + 1), lane.clock.now())
-        else:
-            # If a proxy drops a request of a shared connection, the replies shift. So each must show its own number.
-            program = merge(texts, [self._request(batch, texts, max(lane.spent, window.highest_number) + 1)])
-        # The requests behind this one rely on the objects too, unless an error comes.
-        self._needs_line_objects = had_line_objects and not texts.has_line_objects
-        texts.has_line_objects = had_line_objects
+        lane, window = self._lane, self._window
+        # If a proxy drops a request of a shared connection, the replies shift. So each must show its own number.
+        is_shared = not window.is_first(self._flight) and window.follows_large(self._flight)
+        number = (max(lane.spent, window.highest_number) if is_shared else lane.spent) + 1
+        request = self._request(batch, lane.texts, number)
+        program, self._needs_line_objects = lane.program(request, lane.clock.now(), is_general=is_shared)
         return program
 
     def _request(self, batch: Batch, texts: StatementTexts, number: int) -> Request:

@@ -85,7 +85,7 @@ class RqliteClient:
         self.cluster = cluster
         self._auth = auth
         self._ssl = ssl
-        self._lane_table = lane_table
+        self.lane_table = lane_table
         self.timeout = timeout
         self._longest_pause = max(FIRST_PAUSE, PAUSE_SHARE * timeout)
         self._session: aiohttp.ClientSession | None = None
@@ -141,7 +141,7 @@ class RqliteClient:
     def new_post(self, node: str, path: str, body: bytes, timeout: aiohttp.ClientTimeout = REQUEST_TIMEOUT) -> Post:
         return Post(node, path if self.cluster.forwards else path + "&redirect", body, timeout)
 
-    def _endpoint(self, post: Post) -> Endpoint:
+    def endpoint(self, post: Post) -> Endpoint:
         key = post.node, post.path
         if key not in self._endpoints:
             if len(self._endpoints) >= MAX_ENDPOINTS:
@@ -152,7 +152,7 @@ class RqliteClient:
     async def post(self, node: str, path: str, body: bytes) -> HttpReply:
         """Send one request to one node. Raises aiohttp's errors."""
         with closing(self.new_post(node, path, body)) as post:
-            return await post.reply(self._endpoint(post))
+            return await post.reply(self.endpoint(post))
 
     async def get(self, node: str, path: str) -> HttpReply:
         """Send a GET request to one node. Raises aiohttp's errors."""
@@ -207,8 +207,8 @@ class RqliteClient:
     async def _classified(self, post: Post, names: list[str]) -> SendResult:
         node = post.node
         try:
-            reply = await post.reply(self._endpoint(post))
-            result = classify_reply(reply, names, self._lane_table, forwards=not post.path.endswith("&redirect"))
+            reply = await post.reply(self.endpoint(post))
+            result = classify_reply(reply, names, self.lane_table, forwards=not post.path.endswith("&redirect"))
             self.downloads.on_reply(len(reply.body), reply.seconds)
             result.unreachable = result.kind is ReplyKind.UNKNOWN and not (reply.by_rqlite or result.is_too_large)
         except asyncio.CancelledError:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 import orjson
 
-from ..._core import Batch, Program, Request, StatementTexts, encode_program
+from ..._core import Batch, Program, Request, StatementTexts, encode_program, merge, shortest_program
 from ...errors import SchemaError
 from ...options import default_worker_id
 from ...sql import Statements
@@ -71,6 +71,14 @@ class Lane:
 
     def request(self, batch: Batch, texts: StatementTexts, number: int) -> Request:
         return batch.request(texts, self.name, number, self.dedup_window, self.holder)
+
+    def program(self, request: Request, now: float, is_general: bool = False) -> tuple[Program, bool]:
+        """Return the program of a request, and whether it relies on the objects of sql/queue/lines.sql."""
+        texts, had_objects = self.texts, self.texts.has_line_objects
+        program = merge(texts, [request]) if is_general else shortest_program(texts, request, now)
+        # The requests behind this one rely on the objects too, unless an error comes.
+        needs_objects, texts.has_line_objects = had_objects and not texts.has_line_objects, had_objects
+        return program, needs_objects
 
     def encode(self, program: Program, number: int, follows: tuple[str, int] | None) -> tuple[bytes, list[str]]:
         """Return the body of a copy and the names of its statements. It needs the lane and number that it `follows`."""

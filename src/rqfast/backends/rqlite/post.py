@@ -36,6 +36,10 @@ def check_encoding(headers: Mapping[str, str]) -> None:
         )
 
 
+def invalid_http(error: aiohttp.http.HttpProcessingError) -> aiohttp.ClientPayloadError:
+    return aiohttp.ClientPayloadError(f"the reply is not valid HTTP: {error.message!r}")
+
+
 def http_reply(node: str, status: int, headers: Mapping[str, str], body: bytes) -> HttpReply:
     # rqlite sends its version with every reply, even with errors.
     return HttpReply(status, headers.get("Location", ""), body, node, "X-Rqlite-Version" in headers)
@@ -55,6 +59,9 @@ class Endpoint:
         self.request = aiohttp.ClientRequest("POST", url, headers=session.headers, loop=asyncio.get_running_loop())
         headers = (f"{name}: {value}" for name, value in self.request.headers.items() if name != "Content-Length")
         self.head = "\r\n".join([f"POST {url.raw_path_qs} HTTP/1.1", *headers]).encode()
+
+    def encode(self, body: bytes) -> bytes:
+        return b"%b\r\nContent-Length: %d\r\n\r\n%b" % (self.head, len(body), body)
 
 
 class Post:
@@ -97,16 +104,18 @@ class Post:
 
     def has_moved(self) -> bool:
         """Return whether the request or its reply has made progress since this last returned True."""
-        transport = None if self._connection is None else self._connection.transport
-        if transport is None or transport.is_closing():
+        if (unsent := self._unsent()) is None:
             return False
-        unsent = unsent_bytes(transport)
         self._mark = self._mark or (0, unsent)
         # With TLS, a buffer in between is hidden. So the number also rises when the system takes more.
         if self.received - self._mark[0] + abs(unsent - self._mark[1]) < MIN_PROGRESS:
             return False
         self._mark = self.received, unsent
         return True
+
+    def _unsent(self) -> int | None:
+        transport = None if self._connection is None else self._connection.transport
+        return None if transport is None or transport.is_closing() else unsent_bytes(transport)
 
     async def reply(self, endpoint: Endpoint) -> HttpReply:
         """Send the request unless that was done, and return the reply. Raises aiohttp's errors."""
@@ -134,7 +143,7 @@ class Post:
                 self._pieces.append(await content.readany())
                 self.received += len(self._pieces[-1])
         except aiohttp.http.HttpProcessingError as error:
-            raise aiohttp.ClientPayloadError(f"the reply is not valid HTTP: {error.message!r}") from error
+            raise invalid_http(error) from error
         if self.is_piped and message.code != 200:
             # A proxy may have mangled the request. A copy on its own connection gets the true answer.
             raise aiohttp.ClientPayloadError(f"HTTP {message.code} for a pipelined request")
@@ -164,7 +173,7 @@ class Post:
         if self.on_written is not None:
             self.on_written(self)
         self.peer, self.connected_at = peer_of(transport), endpoint.connector.opened_at.get(protocol, math.inf)
-        transport.write(b"%b\r\nContent-Length: %d\r\n\r\n%b" % (endpoint.head, len(self._body), self._body))
+        transport.write(endpoint.encode(self._body))
         self._body = b""
 
     def close(self) -> None:

@@ -32,6 +32,7 @@ class Event(IntEnum):
 
     OPENED = auto()
     CLOSED = auto()
+    TAKEN_OVER = auto()
     ANSWERED = auto()
     NUMBER_USED = auto()
     EARLY = auto()
@@ -92,6 +93,8 @@ RULES: Mapping[Event, Rule] = {
     # A copy is written to a node or a hub. When it is closed, one of the next events gives its result.
     Event.OPENED: Rule(_SAME, copies=1),
     Event.CLOSED: Rule(_SAME, copies=-1),
+    # A calling thread has opened the first copy itself, and the event loop continues. See loan.py.
+    Event.TAKEN_OVER: Rule(_SAME, copies=1),
     # A copy was applied. Its rows say whether it was the request or an empty one.
     Event.ANSWERED: Rule(_PERHAPS, action=Action.TAKE_ROWS),
     Event.NUMBER_USED: Rule(_PERHAPS, Course.TROUBLED, Action.READ_RESULTS),

@@ -27,8 +27,8 @@ else:
         return sock.getsockopt(socket.SOL_SOCKET, SO_NWRITE) if sys.platform == "darwin" else 0
 
 
-def _in_system(transport: asyncio.Transport) -> int:
-    sock = transport.get_extra_info("socket")
+def queued_bytes(sock: socket.socket | None) -> int:
+    """Return how many bytes wait in the system."""
     try:
         return 0 if sock is None else _queued(sock)
     except (OSError, ValueError, ImportError):
@@ -37,12 +37,12 @@ def _in_system(transport: asyncio.Transport) -> int:
 
 def unsent_bytes(transport: asyncio.Transport) -> int:
     """Return how many bytes wait in this process and in the system."""
-    return transport.get_write_buffer_size() + _in_system(transport)
+    return transport.get_write_buffer_size() + queued_bytes(transport.get_extra_info("socket"))
 
 
 def abort(transport: asyncio.Transport) -> None:
     """Close a connection and drop its send queue, which would otherwise keep a slow link busy."""
-    if _in_system(transport):
+    if queued_bytes(sock := transport.get_extra_info("socket")):
         with suppress(OSError):
-            transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     transport.abort()

@@ -47,6 +47,25 @@ class LoopClaims:
         self.refreshing: set[Claim] = set()
         self.tasks: set[asyncio.Task[None]] = set()
 
+    @property
+    def is_idle(self) -> bool:
+        return self.waiting.is_idle and not self.tasks
+
+    def is_plain(self, claim: Claim, has_ack: bool) -> bool:
+        """Return whether a claim is for one message of any group, and needs no poll. This works in any thread."""
+        is_single = claim.limit == 1 and not claim.run and claim.group_filter is None
+        return is_single and (has_ack or self._steps.policy.claims_at_once(claim.min_priority))
+
+    def prepare(self, claim: Claim, ack: Settlement | None = None) -> None:
+        """Start a plain claim for a thread that sends it itself. If it cannot, `submit` still takes the claim."""
+        now, timeout = time.monotonic(), self._backend.timeout
+        if ack is not None:
+            ack.attach_claim(claim)
+            start_timeout(ack, now, timeout)
+        claim.follow_all()
+        start_call_timeout(claim, now, timeout)
+        start_timeout(claim, now, timeout)
+
     def submit(self, claim: Claim, ack: Settlement | None = None) -> ClaimFuture:
         """Run a claim, and the acknowledgement that commits with it. It may wait for a message."""
         future = self._submitter.new_future()
@@ -117,6 +136,11 @@ class LoopClaims:
         self._calls.call_soon(start)
 
     # -- after a reply --------------------------------------------------------------------------------------
+
+    def learn(self, batch: Batch, summary: ReplySummary) -> None:
+        """Do what is left of `on_commit` if no claim waits, and all calls have results. This works in any thread."""
+        self._steps.on_reply(summary, batch.first_passed)
+        notify.notify_committed(self._backend.key, batch)
 
     def on_commit(self, batch: Batch, summary: ReplySummary) -> int | None:
         """Process the reply to a batch, and notify waiting claims."""

@@ -70,6 +70,10 @@ class WaitingClaims:
         self._sleeping_until = -math.inf
         notify.subscribe(backend.key, self.on_notified)
 
+    @property
+    def is_idle(self) -> bool:
+        return self._task is None
+
     def start(self, claim: Claim) -> None:
         """Take the first step of a claim."""
         claim.follow_all()
