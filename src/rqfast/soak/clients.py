@@ -6,6 +6,8 @@ children that publish on the inherited queue.
 Workers acknowledge, unclaim, retry, defer, extend, dead-letter and redrive messages, sometimes after the lease has
 ended. Some of their claims take runs. The constants below have the shares.
 
+Publishers and workers also make series of lone calls: blocking, with one message each, and with no batch between them.
+
 Subscribers fork while their handlers run. Four of them cover all kinds:
 
     2, 8 and so on    have `batch=` and `run=`. Most calls return one `Ack(with_statements=..)`. Others return an
@@ -76,6 +78,10 @@ EFFECT_SHARE = 0.2
 """The share of acks with an effect, for a subscriber with `run=` alone."""
 LARGE_SHARE = 0.1
 """The share of a publisher's events that have some kilobytes."""
+LONE_SHARE, LONE_MESSAGES = 0.04, 12
+"""The share of a publisher's or worker's steps that are a series of lone calls, and the messages of a series."""
+LONE_WEIGHTS = {"ack": 3, "ack with claim": 3, "nack": 2, "extend": 2}
+"""How often a worker does each of these with a message of such a series."""
 MAX_RUN = 50
 
 T = TypeVar("T")
@@ -191,6 +197,10 @@ class Publisher(_Client):
     def _step(self) -> None:
         if self._folder.has_signal("slow"):
             time.sleep(POLL_SECONDS)
+        elif self._random.random() < LONE_SHARE:
+            for _ in range(LONE_MESSAGES):
+                if not self._folder.has_signal("drain"):
+                    self._publish([self._item()], is_batch=False)
         elif self._random.random() < 0.3:
             self._publish([self._item()], is_batch=False)
         else:
@@ -283,6 +293,8 @@ class Worker(_Client):
         while not self._folder.has_signal("stop"):
             draining = self._folder.has_signal("drain")
             self._settle_late(settle_all=draining)
+            if not draining and self._random.random() < LONE_SHARE:
+                self._work_alone()
             is_run = not draining and self._random.random() < self._run_share
             leases = self._claim(draining=draining, is_run=is_run)
             if is_run and len(leases) > 1:
@@ -333,6 +345,24 @@ class Worker(_Client):
                 settle(rest[:size])
                 rest = rest[size:]
         self._ack_later(rest)
+
+    def _work_alone(self) -> None:
+        """Claim and settle one message at a time. Stop at the first claim that fails or finds nothing."""
+        self._ack_done()
+        done: Leases = []
+        for _ in range(LONE_MESSAGES):
+            result, leases = self._recorder.claim(self._plan.visibility, done[0] if done else None, waits=False)
+            if result in (DONE, LOST):
+                done = leases
+            if not leases:
+                break
+            action = self._choose(LONE_WEIGHTS)
+            if action == "extend":
+                self._recorder.settle(action, leases, self._plan.visibility)
+            elif action in ("ack", "nack"):
+                self._recorder.settle(action, leases)
+                done = []
+        self._ack_later(done)
 
     def _work_run(self, run: Leases) -> None:
         """Settle a run in order. After a failed call, let the rest lapse, because its acks could skip a message."""

@@ -75,9 +75,12 @@ class Recorder:
         call, _ = self._call("publish_many" if is_batch else "publish", publish, sent=sent_of(items, trial))
         return call.result, sum(sent.result == DONE for sent in call.sent)
 
-    def claim(self, visibility: float, ack: Lease[Any] | None, prefix: str = "") -> tuple[str, list[Lease[Any]]]:
+    def claim(
+        self, visibility: float, ack: Lease[Any] | None, prefix: str = "", *, waits: bool = True
+    ) -> tuple[str, list[Lease[Any]]]:
         """Claim a message. Return the result and the lease."""
-        claim = partial(self._transport.claim, self.who, visibility, ack=ack, **_claim_options(prefix))
+        options: dict[str, Any] = _claim_options(prefix) | ({} if waits else {"wait": 0})
+        claim = partial(self._transport.claim, self.who, visibility, ack=ack, **options)
         call, lease = self._call(
             "claim", claim, seconds=visibility, limit=1, prefix=prefix, settled=_settled(_as_list(ack))
         )
