@@ -38,7 +38,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("rqfast bench")
     group.addoption("--full", action="store_true", help="the long comparisons and sweeps, with more messages")
     group.addoption("--quick", action="store_true", help="tiny sizes: shows that the suite works, measures nothing")
-    group.addoption("--nodes", choices=["1", "3", "1,3"], help="sizes of the clusters (default: 1, in long runs 1,3)")
+    group.addoption("--nodes", choices=["1", "3", "1,3"], help="sizes of the clusters (default: 1,3; for the plugin 1)")
     group.addoption("--url", help="compare the transports on this rqlite cluster, in scratch tables")
     group.addoption("--rtt", type=milliseconds, default=0, metavar="MS", help="round trip between client and node")
     group.addoption("--node-rtt", type=milliseconds, default=0, metavar="MS", help="round trip between three nodes")

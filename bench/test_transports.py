@@ -1,12 +1,14 @@
 """rqfast against the pure-Python transport. A bare `pytest bench/` runs this file.
 
 Each kind of work is a group of pytest-benchmark. Its two entries run the same code on as many messages.
+The plugin runs one entry after the other. Lone calls differ too little for that, so they also run in turns.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from operator import itemgetter
 from typing import Any
 
 import orjson
@@ -17,11 +19,16 @@ import rqfast
 from rqfast.devserver import DevServer
 from rqfast.sql import Statements
 
-from .harness.entry import TASKS, Entry
+from .harness.compare import LEGACY, PER_SECOND, RQFAST
+from .harness.entry import MIN_MESSAGES, TASKS, WRITE_TIME, Entry
+from .harness.report import Report, Row
+from .harness.rounds import Pair, schedule
+from .harness.servers import Server
 from .harness.sizes import QUICK, Sizes
 from .harness.target import Target
 from .harness.workload import HOLDER, TEXT, VISIBILITY, Work
 from .reference import Event, wire
+from .sides import lone
 from .sides.encoding import LANE, NOW, InPython, WithCore
 from .sides.transports import PurePython, Rows, Rqfast
 
@@ -32,6 +39,9 @@ SIDES = {"rqfast": (Rqfast, 50), "pure-python": (PurePython, 4)}
 BLOCKING_ROUNDS = 8
 BLOCKING, IN_TASKS = "blocking", f"{TASKS}-tasks"
 GROUPS = 100
+LONE_MESSAGES, LONE_ROUNDS = 24, 12
+# The goals on one node and on three.
+LONE_GOALS = {lone.PUBLISH: (1.35, 0.88), lone.NACK: (1, 0.8), lone.CLAIM_AND_ACK: (2.3, 1.7), lone.IN_TURN: (1.7, 1.3)}
 
 each_side = pytest.mark.parametrize("side", SIDES)
 each_mode = pytest.mark.parametrize("mode", [BLOCKING, IN_TASKS])
@@ -137,6 +147,27 @@ def test_nack(entry: Entry, mode: str) -> None:
 
     messages, work = (128, loop) if mode == BLOCKING else (512, entry.in_tasks(lambda queue, lease: queue.nack(lease)))
     entry.measure(f"nack, {mode}", messages, prepare, work, check)
+
+
+def test_lone_calls(server: Server, report: Report, sizes: Sizes, pytestconfig: pytest.Config) -> None:
+    """rqfast has the default queue, with its triggers for legacy clients. The other side's tables have no triggers."""
+    option, target = pytestconfig.option, Target(server.name, server.leader_url)
+    delay = option.rtt + option.node_rtt
+    messages = max(MIN_MESSAGES, round(LONE_MESSAGES * sizes.factor / (1 + delay / WRITE_TIME)))
+    pairs = {work: Pair(RQFAST, LEGACY, itemgetter(work)) for work in LONE_GOALS}
+    rates: dict[str, list[dict[str, float]]] = {RQFAST: [], LEGACY: []}
+    with ExitStack() as stack:
+        queues = {
+            RQFAST: stack.enter_context(rqfast.connect(server.url, decode=Event.model_validate_json)),
+            LEGACY: PurePython(target, stack.enter_context(target.scratch_queue()), stack).blocking,
+        }
+        rounds = option.rounds or (2 if sizes is QUICK or delay else LONE_ROUNDS)
+        for side in schedule.turns(rounds, rates, list(pairs.values())):
+            rates[side].append(lone.rates_of(queues[side], messages))
+    for work, pair in pairs.items():
+        ours, theirs = map(list, pair.ratio(rates))
+        goal = None if delay else LONE_GOALS[work][server.nodes > 1]
+        report.add(Row("one call at a time", server.name, work, LEGACY, PER_SECOND, ours, theirs, goal))
 
 
 @each_side

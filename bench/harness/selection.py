@@ -85,6 +85,9 @@ def select(config: pytest.Config, items: list[pytest.Item], is_whole: bool) -> l
         if all(nodes_of(item) in mark.args for mark in item.iter_markers("only")):
             files.setdefault(item.path.resolve(), []).append(item)
     named, short = named_paths(config), files.pop(SHORT, [])
+    if config.option.url is not None or (config.option.rtt and find_rqlited() is None):
+        # These need the default queue, and nodes that advertise the address of their relay.
+        short = [item for item in short if "server" not in getattr(item, "fixturenames", ())]
     long: list[pytest.Item] = []
     for path, found in files.items():
         usual = [item for item in found if _marks_allow(item, is_whole)]

@@ -12,7 +12,7 @@ import pytest
 
 import rqfast
 from bench.harness.target import Target
-from tests.support.cluster import Cluster, make_certificate
+from tests.support.cluster import Cluster, find_rqlited, make_certificate
 from tests.support.ports import closed_port
 from tests.support.proxy import ProxiedCluster, contains
 
@@ -44,6 +44,9 @@ def test_each_kind_of_work_is_a_group_with_an_entry_for_each_side(tmp_path):
         kinds.append(group.partition(f", {messages} messages")[0])
     assert sorted(kinds) == sorted([*CALLS, "publish_many", "core alone"])
     assert len(list(tmp_path.glob("chart*.svg"))) == len(groups)
+    tables = shown.split("one call at a time, ")[1:]
+    assert len(tables) == (2 if find_rqlited() else 1)
+    assert all(table.count("pure-Python transport") == 4 for table in tables)
 
 
 def test_a_comparison_fails_for_the_one_entry_that_is_slower(tmp_path):
