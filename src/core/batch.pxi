@@ -13,8 +13,7 @@ cdef class ReplySummary:
 
     Attributes:
         claimable_priority: the highest priority that may have work, or -1.
-        published_priority: the same after a batch of publishes only, when `claimable_priority` is None. The next claims still
-            poll first, because other processes may take that work.
+        published_priority: the same after a batch of publishes only, when `claimable_priority` is None.
         empty_claims: the claims that found nothing.
         exhausted_priorities: the min_priority of the claims that got less than they wanted.
         to_unclaim: the leases that no caller takes.

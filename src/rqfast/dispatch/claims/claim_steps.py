@@ -129,6 +129,9 @@ class ClaimSteps:
         """
         policy = self.policy
         policy.replied(summary.claimable_priority, summary.exhausted_priorities)
+        # A poll runs due timers before the claim.
+        if summary.published_priority is not None and not summary.timer_due:
+            policy.published(summary.published_priority)
         if summary.has_claimed:
             policy.pauses.on_claimed()
         for claim in summary.empty_claims:

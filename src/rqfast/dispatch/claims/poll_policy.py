@@ -62,6 +62,10 @@ class PollPolicy:
         else:
             self.pauses.restart()
 
+    def published(self, claimable_priority: int) -> None:
+        """Learn from the reply to a publish. If it has left work, the next claim needs no poll."""
+        self._claimable_priority = max(self._claimable_priority, claimable_priority)
+
     def may_find_more(self, claim: Claim) -> bool:
         """Return True if a claim found nothing, but should poll again before it says so.
 
