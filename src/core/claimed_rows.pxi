@@ -62,9 +62,9 @@ cdef int _add_followers(list rows, list head, object text) except -1:
     return 0
 
 
-cdef list _taken_lease(object text, object lock_expiry):
-    # The same for a value of the view `taken`.
-    *small, event, seconds, rest = _json_list(text, SMALL_FIELDS + 3, "a claimed row")
+cdef list _taken_lease(list fields, object lock_expiry):
+    # The same for the fields of the view `taken`.
+    *small, event, seconds, rest = fields
     return _lease_row(small, event, _exact_time(seconds, rest), lock_expiry)
 
 

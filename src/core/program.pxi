@@ -279,8 +279,15 @@ cdef class Program(StatementList):
 
     # -- the result ---------------------------------------------------------------------------------------
 
+    def full_form(self):
+        """Return a program for the same request that handles every case. Only that of a `LoneProgram` is another."""
+        return self
+
+    cdef Py_ssize_t _slot_count(self) noexcept:
+        return len(self.names)
+
     def reread_statements(self):
-        """Return (slot, query) pairs that read the results of a single request again, after it was applied."""
+        """Return (slot, query) pairs that read the results of a single applied request again. Use the `full_form`."""
         cdef Request request = self.requests[0]
         cdef ClaimSet one
         again = request.outcome_again
@@ -299,7 +306,7 @@ cdef class Program(StatementList):
         return reads
 
     def general_slots(self, list slots not None, list results not None):
-        """Return the rows of a reply in the form that `replies` takes. Only those of a `StoredProgram` differ."""
+        """Return the rows of a reply in the form that `replies` takes. Only those of the short forms differ."""
         return slots
 
     def replies(self, list slots not None, bint again=False):
@@ -317,7 +324,7 @@ cdef class Program(StatementList):
         """
         cdef Request request = self.requests[0]
         cdef Py_ssize_t acks = 0, others = 0, publishes = 0
-        if len(slots) != len(self.names):
+        if len(slots) != self._slot_count():
             raise MalformedReply(f"{len(slots)} results for {len(self.names)} statements")
         if not slots[len(slots) - 1] or (self.dedup_slot >= 0 and not slots[self.dedup_slot]):
             return None

@@ -2,25 +2,54 @@
 #
 # Both forms have only publishes without options, or one ack and one claim set. Neither has runs, a min_priority, statements
 # of the user, admin operations or the lines of limits. A file decides from the batch, which saves making a request.
+#
+# On rqlite, a `LoneProgram` goes first where there is one. It also covers a nack or an extension.
 
 
 def shortest_program(StatementTexts texts not None, Request request not None, double now):
     """Return the program that costs rqlite least for this request. `now` is an estimate of the queue's time."""
     cdef StoredProgram program
-    cdef bint is_plain = not (
-        request.other_count or request.has_options or request.after_claims or request.needed_acks
-        or request.outcome is not None or request.cleanup_priority is not None)
-    if is_plain and request.publish_count and not (request.ack_count or request.claims):
+    cdef LoneProgram lone
+    claimed_token = texts.state.take_claimed_token(now)
+    if _is_plain_request(request) and request.publish_count and not (request.ack_count or request.other_count or request.claims):
         program = _stored_program(texts, request)
         program._publish_plain(request, now)
         return program
     # This client does more than publish, so its claims may wait for the next hint.
     texts.state.outcomes_to_skip = 0
-    if is_plain and _is_one_ack_or_claim(request, texts.state):
-        program = _stored_program(texts, request)
-        program._ack_and_claim(request)
-        return program
-    return merge(texts, [request])
+    if _is_one_ack_or_claim(request, texts.state):
+        lone = _lone_ack_or_claim(texts, request, claimed_token)
+        return lone if lone is not None and texts.state.tries_lone() else _stored_ack_or_claim(texts, request)
+    lone = _lone_nack_or_extend(texts, request) if _is_one_other_settlement(request) else None
+    return lone if lone is not None and texts.state.tries_lone() else merge(texts, [request])
+
+
+cdef StoredProgram _stored_ack_or_claim(StatementTexts texts, Request request):
+    cdef StoredProgram program = _stored_program(texts, request)
+    program._ack_and_claim(request)
+    return program
+
+
+cdef LoneProgram _lone_ack_or_claim(StatementTexts texts, Request request, object claimed_token):
+    cdef ClaimSet claim
+    cdef list ack = list(request.ack_rows[0]) if request.ack_count else []
+    if not request.claims:
+        has_hint = ack[LEASE_TOKEN] == claimed_token
+        return _lone_program(texts, request, LONE_ACK, ack, texts.state.hint_after_ack) if has_hint else None
+    claim = request.claims[0]
+    if claim.group_filter is not None:
+        return None
+    return _lone_program(texts, request, LONE_ACK_CLAIM if ack else LONE_CLAIM, ack + [claim.token, claim.visibility], None)
+
+
+cdef LoneProgram _lone_nack_or_extend(StatementTexts texts, Request request):
+    seq, token, group, op, seconds = _loads(request.others)[0]
+    # A list has an error, or says that the attempt does not count.
+    if op not in (NACK, PARK, EXTEND) or type(seconds) is list or not (_stays_text(token) and _stays_text(group)):
+        return None
+    if op == NACK:
+        return _lone_program(texts, request, LONE_NACK, [seq, token, group, None], 0)
+    return _lone_program(texts, request, LONE_NACK if op == PARK else LONE_EXTEND, [seq, token, group, seconds], None)
 
 
 cdef StoredProgram _stored_program(StatementTexts texts, Request request):
@@ -29,8 +58,21 @@ cdef StoredProgram _stored_program(StatementTexts texts, Request request):
     return program
 
 
+cdef bint _is_plain_request(Request request) except -1:
+    return not (
+        request.has_options or request.after_claims or request.needed_acks or request.needed_others
+        or request.outcome is not None or request.cleanup_priority is not None)
+
+
+cdef bint _is_one_other_settlement(Request request) except -1:
+    return request.other_count == 1 and _is_plain_request(request) and not (
+        request.ack_count or request.publish_count or request.claims or request.settles_runs)
+
+
 cdef bint _is_one_ack_or_claim(Request request, ClientState state) except -1:
-    if request.publish_count or request.ack_count > 1 or request.acks_runs:
+    if not _is_plain_request(request) or request.other_count or request.publish_count:
+        return False
+    if request.ack_count > 1 or request.acks_runs:
         return False
     if request.ack_count:
         _, token, group = request.ack_rows[0]

@@ -22,6 +22,7 @@ cpdef enum _Statement:
     SINGLE_CLOCK, SINGLE_PUBLISH, SINGLE_GROUP, SINGLE_ACK, SINGLE_END, SINGLE_OUTCOME
     STORED_MESSAGE, STORED_PUBLISH, STORED_ACK, STORED_ACK_FIRST, STORED_TURN
     STORED_CLAIM_ANY, STORED_CLAIM_LIST, STORED_CLAIM_PREFIX, STORED_CLAIM_INDEXED
+    LONE_CLAIM, LONE_ACK_CLAIM, LONE_ACK, LONE_NACK, LONE_EXTEND
 
 STATEMENTS = tuple([name.lower() for name in _Statement.__members__])
 # For each statement, the position of `now` in [text, *parameters], or None.
@@ -71,6 +72,10 @@ cdef class StatementTexts:
     cdef list operation(self, str name, list parameters):
         text, count = self.operate[name]
         return [text] + parameters[:count]
+
+    def on_unusual(self):
+        """Note that the database has refused a `LoneProgram`. The next requests get their full form at once."""
+        self.state.on_unusual()
 
     @property
     def has_line_objects(self):

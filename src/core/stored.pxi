@@ -72,7 +72,8 @@ cdef class StoredProgram(Program):
             slots[-1] = [[_json([number, None, lost, None]), row[STORED_TIME], hint]]
             if request.claims:
                 until = row[STORED_TIME] + (<ClaimSet>request.claims[0]).visibility
-                slots[0] = [] if row[STORED_LEASE] is None else [_taken_lease(row[STORED_LEASE], until)]
+                taken = row[STORED_LEASE]
+                slots[0] = [] if taken is None else [_taken_lease(_json_list(taken, TAKEN_FIELDS, "a claimed row"), until)]
         return slots
 
 

@@ -49,12 +49,15 @@ cdef str PARKED = "__parked__"
 # What stands between the fields and the event of each follower of a run. JSON text has no control characters.
 cdef str SEPARATOR = "\x1e\x1d"
 
+# The error of a statement of sql/queue/lone.sql that leaves its request to a fuller form.
+UNUSUAL = "rqfast: not the usual case"
+
 # In SQL, {PARK} is 2.
 CONSTANTS = {
     "NACK": OP_NACK, "PARK": OP_PARK, "DEFER": OP_DEFER, "EXTEND": OP_EXTEND, "DEAD": OP_DEAD, "UNCLAIM": OP_UNCLAIM,
     "ALWAYS_PUBLISH": ALWAYS_PUBLISH, "SKIP": SKIP, "REPLACE": REPLACE,
     "TIMER_DUE": TIMER_DUE, "GROUPS_WAIT": GROUPS_WAIT, "TRY_NEXT": TRY_NEXT,
-    "PARKED": f"'{PARKED}'", "SEPARATOR": f"char{tuple(map(ord, SEPARATOR))}",
+    "PARKED": f"'{PARKED}'", "SEPARATOR": f"char{tuple(map(ord, SEPARATOR))}", "UNUSUAL": f"'{UNUSUAL}'",
 }
 
 # The JSON lists that the core sends, each with the function that writes it. In SQL, {publish.key} is 7.
@@ -107,6 +110,11 @@ PARAMETERS = {
     "stored_ack": ("lane", "number", "now", "seq", "token", "group_id"),
     "stored_ack_first": ("lane", "number", "now", "seq", "token", "group_id"),
     "stored_turn": ("_", "_", "now"),
+    "lone_claim": ("lane", "number", "now", "new_token", "visibility"),
+    "lone_ack_claim": ("lane", "number", "now", "seq", "token", "group_id", "new_token", "visibility"),
+    "lone_ack": ("lane", "number", "now", "seq", "token", "group_id"),
+    "lone_nack": ("lane", "number", "now", "seq", "token", "group_id", "seconds"),
+    "lone_extend": ("lane", "number", "now", "seq", "token", "group_id", "seconds"),
     # All statements with the fragment has_prefix have `bounds` at the same position as this one.
     "claim_indexed": ("count", "visibility", "bounds"),
 }
@@ -124,6 +132,8 @@ cdef enum:
     DUE = MESSAGE_EXPIRY
     # The length of the JSON list that `_lease_row` unpacks.
     SMALL_FIELDS = 9
+    # The view `taken` adds the event and two parts of a time.
+    TAKEN_FIELDS = SMALL_FIELDS + 3
 
 # The result of the statement `outcome`, with its JSON list unpacked. Only requests on user tables have an answer.
 cdef enum:

@@ -31,6 +31,7 @@ STATEMENTS: Final[tuple[str, ...]]
 FIELDS: Final[tuple[str, ...]]
 
 MAX_EVENT_SIZE: Final[int]
+UNUSUAL: str
 CONSTANTS: Final[dict[str, int | str]]
 ROWS: Final[dict[str, tuple[str, ...]]]
 PARAMETERS: Final[dict[str, tuple[str, ...]]]
@@ -498,6 +499,7 @@ class ClientState: ...
 class StatementTexts:
     as_json: bool
     has_line_objects: bool
+    def on_unusual(self) -> None: ...
     def __init__(
         self,
         statements: dict[str, str],
@@ -542,6 +544,7 @@ class StatementList:
 @disjoint_base
 class Program(StatementList):
     requests: list[Request]
+    def full_form(self) -> Program: ...
     def reread_statements(self) -> list[tuple[int, list[Any]]]: ...
     def general_slots(self, slots: list[list[Any] | None], results: list[Any]) -> list[list[Any] | None]: ...
     def replies(self, slots: Sequence[list[Any] | None], again: bool = False) -> list[Reply] | None: ...
@@ -549,6 +552,9 @@ class Program(StatementList):
 @final
 class StoredProgram(Program):
     insert_slot: int | None
+
+@final
+class LoneProgram(Program): ...
 
 def shortest_program(texts: StatementTexts, request: Request, now: float) -> Program: ...
 

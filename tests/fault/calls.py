@@ -105,6 +105,13 @@ def _check_next_publish(q: QueueUnderTest, view: View, first: int, seq: int) -> 
     assert rows(q, "seq, event") == [(first, '"a"'), (seq, '"new"')]
 
 
+def _after_a_refusal(view: View) -> int:
+    """Make the next lone calls use their full forms."""
+    with pytest.raises(rqfast.LeaseLost):
+        view.nack(rqfast.Lease(1, GROUP, None))
+    return _published(view)
+
+
 def _indexed(view: View) -> int:
     """Publish under a prefix that has an index."""
     view.publish_many([(f"{GROUP}{n}", n) for n in range(200)])
@@ -475,6 +482,7 @@ CALLS = [
     Call("refused ack that hands on", _stranger, _refused_hand_on, _check_refused),
     Call("refused ack with statements", _stranger, _refused_hand_on_with, _check_refused),
     Call("claim", _published, lambda view, _: view.claim("w", 60), _check_claim),
+    Call("claim in its full form", _after_a_refusal, lambda view, _: view.claim("w", 60), _check_claim),
     Call("claim of a group", _published, lambda view, _: view.claim("w", 60, group_id=GROUP), _check_claim),
     Call("claim of a prefix", _published, lambda view, _: view.claim("w", 60, prefix=GROUP), _check_claim),
     Call("claim of a large prefix", _indexed, lambda view, _: view.claim("w", 60, prefix=GROUP), _check_claim),

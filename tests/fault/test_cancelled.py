@@ -22,7 +22,7 @@ def aq(three_nodes_q: FaultyQueue) -> FaultyQueue:
 
 
 def is_claim(exchange: Exchange) -> bool:
-    return is_write(exchange) and (b"attempts" in exchange.body or b"_leasing" in exchange.body)
+    return is_write(exchange) and any(word in exchange.body for word in (b"attempts", b"_leasing", b"_granted"))
 
 
 async def opened(q: FaultyQueue, **options: Any) -> Any:

@@ -164,6 +164,8 @@ def test_a_dropped_view_stops_claims_and_takes_no_message(q: FaultyQueue, view_n
     view = q.open()
     view.publish(GROUP, 0, priority=2)
     q.execute(f"DROP VIEW {q.table(view_name.split()[0])}")
+    # Without this view, a lone claim gets its full form, which reads the others.
+    q.execute(f"DROP VIEW {q.table('claiming')}")
     claim = {"served to a run": view.claim_run, "served": partial(view.claim_many, limit=2)}.get(view_name, view.claim)
     error = raises_at_once(rqfast.SchemaError, lambda: claim("w", min_priority=int(view_name == "high")))
     # The other views are read by a statement with RETURNING, which v8 skips.

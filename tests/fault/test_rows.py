@@ -66,6 +66,8 @@ def answers_at_once(q: QueueUnderTest, proxy: Proxy, call: Call) -> None:
         if "error" not in results[-1]:
             assert len(sent) == len(results)
             assert ["RETURNING " in text for text, *_ in sent] == ["columns" in result for result in results]
+            if len(sent) == 1 and call.name in ("ack", "nack", "nack with delay"):
+                continue  # These succeed or fail whole, so they need no row.
             # A publish that follows another one needs only its seq.
             assert "values" in results[-1] or (call.name == "next publish" and results[0]["last_insert_id"] == answer)
 

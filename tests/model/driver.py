@@ -186,6 +186,11 @@ def _request(world: World, habits: Habits) -> None:
         for count in (1, 1, 2):
             news = [Pub(choose.choice(habits.groups)) for _ in range(count)]
             world.request("A", news, behind=choose.choice(habits.behind), fate=choose.choice(habits.fates), stored=True)
+    if habits.stored and choose.random() < 0.2:
+        # A program that makes one call at a time.
+        ends = Done(), Done(), Take(ack=0), Done(0, "nack"), Done(0, "park", 2.0), Done(0, "extend", 5.0)
+        for plan in (Take(visibility=choose.choice(habits.visibilities)), choose.choice(ends)):
+            world.request("A", [plan], fate=choose.choice(habits.fates), stored=True)
     if habits.races and choose.random() < habits.races:
         plans = {name: _calls(habits, is_crowded) for name in world.clients}
         world.race(plans, choose.choice(habits.behind))

@@ -51,11 +51,16 @@ OPERATIONS = {
     "give back": UNCLAIM,
 }
 HOW = {operation: how for how, operation in OPERATIONS.items()}
-READS = ("claim_heads", "run_claim", "stored_claim")
+READS = ("claim_heads", "run_claim", "stored_claim", "lone_claim", "lone_ack_claim")
 # Added to a hint when a timer is due.
 TIMER_DUE = 1024
 # How many leases in hand are remembered.
 IN_HAND = 10
+
+
+def has_outcome(program: Program | SingleProgram) -> bool:
+    """Return whether the reply has the queue's time and a hint."""
+    return program.names[-1] not in ("stored_publish", "single_end", "lone_ack", "lone_nack")
 
 
 class Judge(Tables):
@@ -135,9 +140,12 @@ class Judge(Tables):
             self.counts["sleep" if result is None else "step saved"] += 1
         if isinstance(program, SingleProgram):
             self.counts["single"] += 1
-        self._check_hint(request, batch, program, slots[-1][0][-1])
+        # The client makes up the hints of these two. test_lone.py checks them.
+        is_guess = program.names in (["lone_ack"], ["lone_nack"])
+        if not is_guess:
+            self._check_hint(request, batch, program, slots[-1][0][-1])
         outcome = batch.resolve(replies[0], resolved_at, orjson.loads, lambda: resolved_at)
-        assert outcome.t == (self.oracle.time if replies[0].hint is not None else now)
+        assert outcome.t == (now if is_guess or replies[0].hint is None else self.oracle.time)
         self.counts["no outcome"] += replies[0].hint is None
         self._check_settled(request, verdicts, outcome)
         told = [call.future.value if seq is not None else None for call, seq in zip(request.news, seqs, strict=True)]

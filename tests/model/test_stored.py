@@ -28,7 +28,8 @@ FILTERS = (None, None, ("list", '["a/1","7"]'), ("prefix", '["a/","a0"]'), ("ind
 def test_histories_that_mix_both_forms():
     counts = sum((drive(STATEMENTS, None, seed, 300, **MIXED) for seed in range(size(5, 30))), Counter())
     seen = ("stored_publish", "stored_ack", "stored_ack_first", "stored_claim_any", "stored_claim_list", "no outcome")
-    assert all(counts[what] for what in (*seen, "reply lost", "given up", "ack lost", "plain claim")), counts
+    lone = ("lone_claim", "lone_ack", "lone_ack_claim", "lone_nack", "lone_extend", "unusual")
+    assert all(counts[what] for what in (*seen, *lone, "reply lost", "given up", "ack lost", "plain claim")), counts
 
 
 class Twins:
@@ -82,7 +83,7 @@ class Twins:
         self.number += 1
         request = batch.request(texts, "twin", self.number, 0, "w")
         now = self.clock.now - self.choose.choice((0, 0, 5))
-        general, stored = merge(texts, [request]), shortest_program(texts, request, now)
+        general, stored = merge(texts, [request]), shortest_program(texts, request, now).full_form()
         assert general.names != stored.names
         _, expected = self.run(general, now, "ROLLBACK")
         reply, found = self.run(stored, now, "COMMIT")

@@ -85,6 +85,7 @@ def test_rqlited_does_what_the_oracle_says_with_stored_procedures(node_url: str)
     with closing(ServerStore(node_url)) as store:
         counts = drive_on(store, Statements(None), None, 21, 2 * ON_A_SERVER, **BUSY | MIXED)
     has_seen(counts, "stored_publish", "stored_ack", "stored_claim_any", "reply lost", "no outcome")
+    has_seen(counts, "lone_claim", "lone_nack", "unusual")
 
 
 @pytest.mark.cluster

@@ -19,10 +19,12 @@ from rqfast._core import (
     ACK,
     EXTEND,
     PARK,
+    UNUSUAL,
     AdminOperation,
     Batch,
     Claim,
     Lease,
+    LoneProgram,
     Operation,
     Program,
     Publish,
@@ -42,7 +44,7 @@ from rqfast.schedules import CATCH_UP, Rule, run_now
 from rqfast.sql import Statements, migrations
 
 from .clients import Answer, Client, Lane, NotApplied, Row
-from .judge import OPERATIONS, Judge, place_in_runs
+from .judge import OPERATIONS, Judge, has_outcome, place_in_runs
 from .operations import AdminCall
 from .plain import PlainSide
 from .plans import ANSWERED, CRASHED, GIVEN_UP, KEYS, REPLY_LOST, TIMING, Bound, Done, Op, Plan, Pub, Save, Take
@@ -234,7 +236,7 @@ class World(Judge):
         may_be_refused = bool(flight.client.needed(flight.batch) or flight.batch.new_ids())
         before = self.everything() if may_be_refused else []
         try:
-            slots = self.store.transaction(program, flight.lane.name)
+            slots = self._apply(flight)
         except sqlite3.IntegrityError as error:
             if not may_be_refused or "NOT NULL" not in str(error):
                 raise
@@ -243,9 +245,25 @@ class World(Judge):
             self._refused_whole(flight)
             return
         if isinstance(flight.program, Program):
-            self.counts.update(name for name in flight.program.names if name.startswith("stored_"))
+            self.counts.update(name for name in flight.program.names if name.startswith(("stored_", "lone_")))
             slots = flight.program.general_slots(slots, list(self.store.results))
         self._answered(flight, slots, fate)
+
+    def _apply(self, flight: Flight) -> Slots:
+        """Run a request. If the statement of a lone call refuses it, run the full form with the same number."""
+        statements = flight.statements(self.texts)
+        if not isinstance(flight.program, LoneProgram):
+            return self.store.transaction(statements, flight.lane.name)
+        before = self.everything()
+        try:
+            return self.store.transaction(statements, flight.lane.name)
+        except sqlite3.IntegrityError as error:
+            if str(error) != UNUSUAL:
+                raise
+        assert self.everything() == before, "a lone call that was refused changed something"
+        self.counts["unusual"] += 1
+        flight.program = flight.program.full_form()
+        return self._apply(flight)
 
     def _refused_whole(self, flight: Flight) -> None:
         """Check a transaction that was refused as a whole."""
@@ -259,7 +277,8 @@ class World(Judge):
         lane.at = max(now, self.oracle.time)
         resolved_at = now
         if fate == REPLY_LOST:
-            slots = self._send_again(flight, slots)
+            assert isinstance(program, Program)
+            slots, program = self._send_again(flight, slots), program.full_form()
             resolved_at = max(now, self.oracle.time) + LATER
         lane.remember(flight.statements(self.texts))
         self._compare(flight.client, lane, batch, program, slots, now, resolved_at)
@@ -281,14 +300,15 @@ class World(Judge):
         self._refused(lane, flight.statements(self.texts, LATER))
         if lane.last is not None:
             self._refused(lane, lane.last)
-        slots: list[list[Row]] = [[] for _ in program.names]
-        for slot, read in program.reread_statements():
+        full = program.full_form()
+        slots: list[list[Row]] = [[] for _ in full.names]
+        for slot, read in full.reread_statements():
             slots[slot] = self.store.read(*read)
-        again = program.replies(slots)
+        again = full.replies(slots)
         assert again is not None, "read again, the request was not applied"
         [told] = program.replies(first)
-        # Only a reply with a hint has the exact time.
-        assert told.time == again[0].time or (told.hint is None and told.time < again[0].time)
+        # Only a reply with a row has the exact time.
+        assert told.time == again[0].time or (not has_outcome(program) and told.time < again[0].time)
         assert _results(again[0]) == _results(told), "read again, the results are others"
         return slots
 

@@ -52,6 +52,15 @@ with rqfast.connect(queue=os.environ["RQFAST_QUEUE"]) as queue:
     queue.publish("mail", sys.argv[1], expires=600)
     queue.ack(queue.claim())
 """
+LONE_CALLS = """
+import os, sys, rqfast
+with rqfast.connect(queue=os.environ["RQFAST_QUEUE"]) as queue:
+    for line in sys.stdin:
+        lease = queue.claim(visibility=600)
+        if lease is not None:
+            getattr(queue, line.strip())(lease)
+        print(lease and (lease.event, lease.attempts), flush=True)
+"""
 WORKER = """
 import os, rqfast
 worker = rqfast.Worker(queue=os.environ["RQFAST_QUEUE"])
@@ -88,6 +97,30 @@ def test_failures_and_crashes_keep_counting(place):
     assert attempts == [["1", "2"], ["3"], ["4"], ["5"], []]
     with rqfast.connect(**place.options) as queue:
         assert [letter.group_id for letter in queue.dead_letters()] == ["export"]
+
+
+def test_lone_calls_take_turns_with_a_client_that_was_open_before_the_upgrade(place):
+    def old_claim_and(call):
+        print(call, file=client.stdin, flush=True)
+        return client.stdout.readline().strip()
+
+    environment = os.environ | {"PYTHONPATH": str(source_of("aed4fd5"))}
+    with subprocess.Popen(
+        [sys.executable, "-c", LONE_CALLS], env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as client:
+        assert old_claim_and("ack") == "None"
+        with rqfast.connect(**place.options) as queue:
+            queue.publish_many(("order", n) for n in range(4))
+            lease = queue.claim()
+            queue.extend(lease, 600)
+            assert old_claim_and("ack") == "None"
+            queue.nack(lease)
+            assert old_claim_and("nack") == "(0, 2)"
+            queue.ack(queue.claim(ack=queue.claim()))
+            assert old_claim_and("ack") == "(2, 1)"
+            queue.nack(queue.claim(), 600)
+            assert old_claim_and("ack") == "None"
+    new("-m", "rqfast", "verify", "--queue", place.queue)
 
 
 def test_a_subscription_stays_paused(place):

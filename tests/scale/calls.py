@@ -10,9 +10,10 @@ from typing import Any
 
 import pytest
 
-from rqfast import Lease, LeaseLost, Message, OutcomeUnknown
+from rqfast import Lease, LeaseLost, Message, OutcomeUnknown, StatementError
 from rqfast._core import (
     ACK,
+    UNUSUAL,
     Batch,
     Batcher,
     Claim,
@@ -241,7 +242,7 @@ def stored_procedures(queue: Queue, counted: Counted) -> None:
         operation.future = ResultSlot()
         batcher.add(operation)
         request = database.request(batcher.next_batch(), database.add_lane(), 1)
-        program = shortest_program(StatementTexts(database.statements.queue, False), request, 0.0)
+        program = shortest_program(StatementTexts(database.statements.queue, False), request, 0.0).full_form()
         follow = [database.statements.queue["lane_follow"], request.lane, 0, 1, request.lane, 0]
         with counted(name):
             database._writer.transaction([follow, *program.statements(database.clock.now())])
@@ -259,6 +260,30 @@ def stored_procedures(queue: Queue, counted: Counted) -> None:
         run("ack", Settlement(Lease(1, FREE, None), ACK))
         queue.release(FREE)
         queue.purge(FREE)
+
+
+def lone_calls(queue: Queue, counted: Counted) -> None:
+    """Run the statements of lone calls to rqlite. Some shapes of a queue refuse them."""
+    inside: Any = queue
+    database = inside._dispatcher._database
+
+    def run(name: str, *arguments: object) -> None:
+        statement = [database.statements.queue[name], database.add_lane(), 1, database.clock.now(), *arguments]
+        with counted(name):
+            try:
+                database._writer.transaction([statement])
+            except StatementError as error:
+                if UNUSUAL not in str(error):
+                    raise
+
+    claim = "~lone", 0.5
+    for name, *more in (("lone_ack",), ("lone_nack", 5.0), ("lone_extend", 5.0), ("lone_ack_claim", *claim)):
+        queue.publish_many([(FREE, 1)] * 2)
+        lease = queue.claim(group_id=FREE)
+        run(name, lease.seq, lease.token, FREE, *more)
+        queue.release(FREE)
+        queue.purge(FREE)
+    run("lone_claim", *claim)
 
 
 SELECTIONS: dict[str, dict[str, Any]] = {
@@ -279,5 +304,6 @@ CALLS: dict[str, Calls] = {
     "claims ahead": claims_ahead,
     "many waiting claims": many_waiting_claims,
     "stored procedures": stored_procedures,
+    "lone calls": lone_calls,
     "hub": through_a_hub,
 }

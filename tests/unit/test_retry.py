@@ -28,6 +28,10 @@ def play(events):
         ("OPENED NO_RESULT", Action.WAIT, True),
         ("OPENED TOO_LARGE", Action.SEND, True),
         ("EARLY", Action.SEND, True),
+        ("UNUSUAL", Action.SEND, True),
+        ("OPENED UNUSUAL", Action.WAIT, True),
+        ("UNUSUAL ABANDONED", Action.SEND, True),
+        ("UNUSUAL TABLES_MISSING", Action.SEND, False),
         ("EARLY TABLES_MISSING", Action.SEND, False),
         ("NO_RESULT EARLY TABLES_MISSING", Action.SEND, True),
         # A withdrawn request ends if its number is certainly unused. Otherwise an empty one must take it.

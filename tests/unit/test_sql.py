@@ -57,6 +57,7 @@ HOT = (
     "run",
     "single",
     "stored",
+    "lone",
 )
 
 

@@ -717,6 +717,88 @@ FROM {groups} g INDEXED BY {g_due}
 CROSS JOIN {messages} m INDEXED BY {m_lock} ON m.group_id=g.group_id AND locked_by IS NOT NULL AND lock_expiry=ready_at
 WHERE ready_at<>0
 
+-- name: claiming
+-- since: 4.10
+-- This view and the next four are the procedures of queue/lone.sql.
+CREATE VIEW {claiming}(lane,number,t,new_token,visibility) AS SELECT 0,0,0,0,0 WHERE 0
+
+-- name: claiming_do
+-- since: 4.10
+-- given: t
+CREATE TRIGGER {claiming_do} INSTEAD OF INSERT ON {claiming} BEGIN
+    REPLACE INTO {lane}(lane,n,at) VALUES(:lane,{next_number},{t});
+    {lease_first};
+END
+
+-- name: finishing
+-- since: 4.10
+CREATE VIEW {finishing}(lane,number,t,seq,token,group_id) AS SELECT 0,0,0,0,0,0 WHERE 0
+
+-- name: finishing_do
+-- since: 4.10
+-- given: t
+CREATE TRIGGER {finishing_do} INSTEAD OF INSERT ON {finishing} BEGIN
+    {finish_message};
+END
+
+-- name: continuing
+-- since: 4.10
+CREATE VIEW {continuing}(lane,number,t,seq,token,group_id,new_token,visibility) AS SELECT 0,0,0,0,0,0,0,0 WHERE 0
+
+-- name: continuing_do
+-- since: 4.10
+-- given: t
+CREATE TRIGGER {continuing_do} INSTEAD OF INSERT ON {continuing} BEGIN
+    {finish_message};
+    {lease_first};
+END
+
+-- name: nacking
+-- since: 4.10
+CREATE VIEW {nacking}(lane,number,t,seq,token,group_id,seconds) AS SELECT 0,0,0,0,0,0,0 WHERE 0
+
+-- name: nacking_do
+-- since: 4.10
+-- given: t
+-- What settle_apply does for a NACK or a PARK that counts and has no error.
+CREATE TRIGGER {nacking_do} INSTEAD OF INSERT ON {nacking} BEGIN
+    REPLACE INTO {lane}(lane,n,at,lost_n) VALUES(:lane,{next_number},{t},'[]');
+    UPDATE {state} SET t={t},busy=iif({needs_hint} OR NOT EXISTS(SELECT 1 {own_message}),{refuse},1);
+    UPDATE {messages} SET locked_by=iif(:seconds NOTNULL,{PARKED},NULL),lock_expiry=ifnull({t}+:seconds,0)
+        ,retried=attempts,forgiven=ifnull(forgiven,0)+attempts-1-ifnull(retried,0),started=NULL,{keep_expiry}
+    WHERE seq=:seq;
+    UPDATE {state} SET busy=0;
+    UPDATE {groups} SET ready_at={ready_at} WHERE group_id=:group_id;
+END
+
+-- name: extending
+-- since: 4.10
+CREATE VIEW {extending}(lane,number,t,seq,token,group_id,seconds) AS SELECT 0,0,0,0,0,0,0 WHERE 0
+
+-- name: extending_do
+-- since: 4.10
+-- given: t
+-- Extend a live lease. It keeps its token, so no trigger of compat.sql fires.
+CREATE TRIGGER {extending_do} INSTEAD OF INSERT ON {extending} BEGIN
+    REPLACE INTO {lane}(lane,n,at,lost_n) VALUES(:lane,{next_number},{t},'[]');
+    UPDATE {state} SET t=ifnull((SELECT {t} {own_message} AND lock_expiry>={t}),{refuse});
+    UPDATE {messages} SET lock_expiry={t}+:seconds,{keep_expiry} WHERE seq=:seq;
+    UPDATE {groups} SET ready_at={ready_at} WHERE group_id=:group_id;
+END
+
+-- name: granted
+-- since: 4.10
+-- short: other=o
+-- The fields of {taken} by token. The hint follows, and whether the group has another message.
+CREATE VIEW {granted}(until,holder,v) AS
+SELECT ready_at,locked_by,json_array(
+    {small_fields(m.)},max(priority,0),turn,CAST(event AS TEXT),{exact_time(published_at)},{any_ready}-1
+    ,EXISTS(SELECT 1 FROM {messages} other INDEXED BY {m_head} WHERE other.group_id=m.group_id AND other.seq<>m.seq)
+)
+FROM {groups} g INDEXED BY {g_due}
+CROSS JOIN {messages} m INDEXED BY {m_lock} ON m.group_id=g.group_id AND locked_by IS NOT NULL AND lock_expiry=ready_at
+WHERE ready_at<>0
+
 -- name: shown
 -- changed: 4
 -- short: first=h locked=l

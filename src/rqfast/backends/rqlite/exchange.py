@@ -248,7 +248,7 @@ class Exchange:
                 if lane.name != self._flight.lane:
                     await lane.register(self._until_abandoned())
                     program = self._next_program(batch)
-                if result.kind is not ReplyKind.EARLY:
+                if result.kind not in (ReplyKind.EARLY, ReplyKind.UNUSUAL):
                     self._pause = await self._client.back_off(self._pause)
         if refusal is not None:
             raise refusal
@@ -333,6 +333,8 @@ class Exchange:
         try:
             if action is Action.TAKE_ROWS:
                 start = int(result.names[0] == FOLLOW)
+                if result.names != program.names:
+                    program = program.full_form()
                 if self._state.is_withdrawn and result.names[start:] != program.names:
                     return True, None
                 replies = program.replies(program.general_slots(result.rows[start:], result.results[start:]))
@@ -403,6 +405,8 @@ class Exchange:
             # It skips the number, or the next request would take it for the one that it follows.
             number += 1
             program = merge(lane.texts, [Request(lane.name, number)])
+        elif state.has_seen(Event.UNUSUAL):
+            program = program.full_form()
         follows = None if after is None or after.state.is_applied else (after.lane, after.number)
         return lane.encode(program, number, follows)
 
@@ -455,6 +459,8 @@ class Exchange:
             self._state.on(Event.CLOSED)
         if result.kind is ReplyKind.EARLY:
             self._window.on_early(self._flight)
+        elif result.kind is ReplyKind.UNUSUAL:
+            self._lane.texts.on_unusual()
         elif result.kind is ReplyKind.UNKNOWN:
             self._window.on_no_result(self._flight)
         if result.kind in (ReplyKind.NOT_APPLIED, ReplyKind.UNKNOWN):

@@ -82,9 +82,11 @@ class Lane:
 
     def encode(self, program: Program, number: int, follows: tuple[str, int] | None) -> tuple[bytes, list[str]]:
         """Return the body of a copy and the names of its statements. It needs the lane and number that it `follows`."""
-        statements = program.statements(self.clock.now())
         if follows is None and number == self.number + 1:
-            return encode_program(statements), program.names
+            return encode_program(program.statements(self.clock.now())), program.names
+        # If the statement of a lone call failed behind another one, v8 would commit that.
+        program = program.full_form()
+        statements = program.statements(self.clock.now())
         follow = [self.statements.queue[FOLLOW], self.name, self.number, number, *(follows or (self.name, self.number))]
         return encode_program([follow, *statements]), [FOLLOW, *program.names]
 

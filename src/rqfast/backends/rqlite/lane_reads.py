@@ -42,6 +42,7 @@ async def read_reason(
 
 async def read_results(client: RqliteClient, program: Program, timeout: float) -> list[Reply] | None:
     """Read the results of an applied request, None if the row is gone."""
+    program = program.full_form()
     slots: list[list[Any] | None] = [[] for _ in program.names]
     reads = program.reread_statements()
     rows = await client.send_until_answered(

@@ -18,7 +18,7 @@ from typing import Any
 
 import aiohttp
 
-from ..._core import decode_reply, result_rows, slot_errors
+from ..._core import UNUSUAL, decode_reply, result_rows, slot_errors
 from ...errors import (
     ConfigError,
     DuplicateMessage,
@@ -78,7 +78,7 @@ RETURNING = frozenset(
     {
         "claim_heads", "dedup_seqs", "lanes_claim_heads", "operate_outcome", "outcome", "outcome_high", "run_claim",
         "table_outcome", "stored_ack", "stored_claim_any", "stored_claim_indexed", "stored_claim_list",
-        "stored_claim_prefix",
+        "stored_claim_prefix", "lone_claim", "lone_ack_claim", "lone_extend",
     }
 )  # fmt: skip
 
@@ -92,6 +92,8 @@ class ReplyKind(enum.Enum):
     NUMBER_REFUSED = "number refused"
     # The request that it follows was not applied by then. A later copy may succeed.
     EARLY = "early"
+    # The statement of a lone call does not handle this case, and has changed nothing. The full form does.
+    UNUSUAL = "unusual"
     # This copy was not applied and never will be.
     NOT_APPLIED = "not applied"
     # This copy may have been applied, or may still be.
@@ -204,6 +206,9 @@ def _of_slots(errors: list[tuple[int, str]], node: str, statements: list[str], l
         return SendResult(ReplyKind.NUMBER_REFUSED, text)
     if name == FOLLOW and text == f"NOT NULL constraint failed: {lane_table}.at":
         return SendResult(ReplyKind.EARLY, text)
+    # The restore of an older backup removes the procedures. If more is missing, the full form reports it.
+    if len(statements) == 1 and name.startswith("lone_") and (text == UNUSUAL or text.startswith("no such table")):
+        return SendResult(ReplyKind.UNUSUAL, text)
     if text.startswith(_NODE_LOCAL_ERRORS):
         return SendResult(ReplyKind.UNKNOWN, text)
     if refusal and name in GUARDS:

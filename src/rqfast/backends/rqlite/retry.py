@@ -36,6 +36,7 @@ class Event(IntEnum):
     ANSWERED = auto()
     NUMBER_USED = auto()
     EARLY = auto()
+    UNUSUAL = auto()
     TURNED_AWAY = auto()
     NO_RESULT = auto()
     TOO_LARGE = auto()
@@ -100,6 +101,8 @@ RULES: Mapping[Event, Rule] = {
     Event.NUMBER_USED: Rule(_PERHAPS, Course.TROUBLED, Action.READ_RESULTS),
     # A copy arrived before the request that it follows.
     Event.EARLY: Rule(_REFUSED),
+    # The statement of a lone call has refused it. Further copies have the full form, and the same number.
+    Event.UNUSUAL: Rule(_REFUSED, Course.TROUBLED),
     # A copy did not reach the leader's log.
     Event.TURNED_AWAY: Rule(_SAME, Course.TROUBLED),
     # A reply is lost or garbled, or does not say what happened.
@@ -121,7 +124,7 @@ RULES: Mapping[Event, Rule] = {
     Event.ABANDONED: Rule(_SAME, Course.WITHDRAWN),
     # The reply to an applied copy lacks its results.
     Event.ROWS_MISSING: Rule(_PERHAPS, Course.TROUBLED, Action.READ_RESULTS),
-    # A double of a copy that came too early would miss the same table.
+    # A double of a refused copy would miss the same table.
     Event.TABLES_MISSING: Rule({Known.REFUSED: Known.NOT_YET}),
     # If a double of a rolled back copy succeeded, so would the requests behind it, whose calls are sent again.
     Event.FOLLOWED_ROLLBACK: Rule(_REFUSED),
@@ -136,6 +139,7 @@ _EVENTS = {
     ReplyKind.APPLIED: Event.ANSWERED,
     ReplyKind.NUMBER_REFUSED: Event.NUMBER_USED,
     ReplyKind.EARLY: Event.EARLY,
+    ReplyKind.UNUSUAL: Event.UNUSUAL,
     ReplyKind.NOT_APPLIED: Event.TURNED_AWAY,
     ReplyKind.UNKNOWN: Event.NO_RESULT,
     ReplyKind.FATAL: Event.FAILED,

@@ -1,0 +1,69 @@
+-- One statement for each lone claim, ack, nack or extend on rqlite. Their procedures (schema.sql) handle only the usual
+-- case, so there is less to compile. In any other case the statement fails whole. The client then sends a fuller form
+-- with the same number. Both forms leave the same rows.
+--
+-- Each is a whole request, because v8 does not roll back other statements if one with RETURNING fails.
+
+-- name: lone_claim
+-- parameters: lane, number, now, new_token, visibility
+INSERT INTO {claiming} VALUES(:lane,:number,{new_time},:new_token,:visibility) {lone_lease}
+
+-- name: lone_ack_claim
+-- parameters: lane, number, now, seq, token, group_id, new_token, visibility
+INSERT INTO {continuing} VALUES({lone_settlement},:new_token,:visibility) {lone_lease}
+
+-- name: lone_ack
+-- parameters: lane, number, now, seq, token, group_id
+-- It returns nothing, because RETURNING is a quarter of the cost of stored_ack. The claim has brought its hint.
+INSERT INTO {finishing} VALUES({lone_settlement})
+
+-- name: lone_nack
+-- parameters: lane, number, now, seq, token, group_id, seconds
+-- :seconds is NULL for a nack without a delay.
+INSERT INTO {nacking} VALUES({lone_settlement},:seconds)
+
+-- name: lone_extend
+-- parameters: lane, number, now, seq, token, group_id, seconds
+INSERT INTO {extending} VALUES({lone_settlement},:seconds) {stored_outcome}
+
+-- fragment: lone_settlement
+:lane,:number,{new_time},:seq,:token,:group_id
+
+-- fragment: lone_lease
+-- The message, or else the lane's number. Either proves that SQLite has computed it after the procedure.
+RETURNING ifnull((SELECT v FROM {granted} WHERE until=t+:visibility AND holder=:new_token),{noted(n)}) AS v,t
+
+-- fragment: refuse
+-- Undo the whole statement. Each procedure tests the lane's number first, so no earlier copy was applied.
+RAISE(ABORT,{UNUSUAL})
+
+-- fragment: needs_hint
+-- True if the client needs the hint of a fuller form. The columns are those of {state}.
+paused OR next_timer<={t} OR EXISTS(SELECT 1 FROM {limits})
+
+-- fragment: finish_message
+-- Begin a request, and ack one message.
+REPLACE INTO {lane}(lane,n,at,lost_a) VALUES(:lane,{next_number},{t},'[]');
+UPDATE {state} SET t={t},busy=ifnull((SELECT 1 {own_message}),{refuse});
+DELETE FROM {messages} WHERE seq=:seq;
+UPDATE {state} SET busy=0;
+UPDATE {groups} SET ready_at={ready_at} WHERE group_id=:group_id;
+DELETE FROM {groups} WHERE group_id=:group_id AND ready_at={EMPTY}
+
+-- fragment: lease_first
+-- Lease the head of the first group that is marked claimable, if there is one.
+UPDATE {state} SET turn=turn+2,t=iif(
+    {needs_hint}
+    OR EXISTS(SELECT 1 FROM {groups} INDEXED BY {g_due} WHERE ready_at<>0 AND ready_at<={t})  -- It needs wake_due.
+    ,{refuse},{t}
+);
+UPDATE {groups} SET {stamp}
+WHERE rowid=(SELECT rowid FROM {groups} INDEXED BY {g_ready} WHERE ready_at=0 ORDER BY turn,rowid LIMIT 1);
+UPDATE {messages} SET locked_by=:new_token,lock_expiry={t}+:visibility,attempts=attempts+1
+WHERE seq=(
+    -- The mark may have been too early. A fuller form then looks at the next groups.
+    SELECT ifnull(
+        (SELECT iif(k.due<={t} AND {not_expired({t})} AND g.paused=0 AND NOT {live({t})},k.seq,NULL) {head}),{refuse}
+    )
+    FROM {groups} g INDEXED BY {g_due} WHERE ready_at<>0 AND ready_at={t}+:visibility AND turn={turn}
+)
