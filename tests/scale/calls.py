@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sqlite3
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import partial
@@ -10,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from rqfast import Lease, LeaseLost, Message, OutcomeUnknown, StatementError
+from rqfast import Lease, LeaseLost, Message, OutcomeUnknown
 from rqfast._core import (
     ACK,
     UNUSUAL,
@@ -272,8 +273,8 @@ def lone_calls(queue: Queue, counted: Counted) -> None:
         with counted(name):
             try:
                 database._writer.transaction([statement])
-            except StatementError as error:
-                if UNUSUAL not in str(error):
+            except sqlite3.IntegrityError as error:
+                if str(error) != UNUSUAL:
                     raise
 
     claim = "~lone", 0.5
