@@ -397,6 +397,10 @@ def work(rows: int | None, more: int) -> dict[str, int]:
     fill(db, statements, "h", more)
     nacks = orjson.dumps([[1, "~w:1", "h1", 1, 0.0]]).decode()
     groups = '{"h4":0}'
+
+    def lease(number: int) -> tuple[int, str, str]:
+        return (rows or 0) + number, f"~w:{number}", f"h{number}"
+
     program: list[tuple[str, tuple[object, ...]]] = [
         ("ack_verdict", ("[1]", "lane", '{"~w:1":{"1":"h1"}}')),
         ("ack_delete", ("[1]", "lane", '{"h1":0}')),
@@ -417,6 +421,11 @@ def work(rows: int | None, more: int) -> dict[str, int]:
         ("outcome_high", ("lane",)),
         ("look", (1.0, 0)),
         ("look_high", (1.0, 1)),
+        ("lone_claim", ("lane", 1, 0.0, "~x:2", 3.5)),
+        ("lone_extend", ("lane", 2, 0.0, *lease(3), 2.5)),
+        ("lone_nack", ("lane", 3, 0.0, *lease(3), None)),
+        ("lone_ack", ("lane", 4, 0.0, *lease(5))),
+        ("lone_ack_claim", ("lane", 5, 0.0, *lease(7), "~x:3", 1.5)),
     ]
     taken = count_steps(db, [(name, statements.queue[name], parameters) for name, parameters in program])
     db.close()
