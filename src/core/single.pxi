@@ -11,23 +11,27 @@ cdef class SingleProgram(StatementList):
     cdef bint publishes
     cdef bint acks
     cdef bint claims
-    # The statements that return the acknowledged seq and the leases.
+    # True if single_claimed returns the lease, and replaces single_outcome.
+    cdef bint claims_one
+    # The statement that returns the acknowledged seq.
     cdef Py_ssize_t ack_slot
-    cdef Py_ssize_t claim_slot
     cdef double visibility
 
     def replies(self, list slots not None):
         """Return a list with the reply. `slots` has the rows of each statement."""
         cdef Reply reply = Reply.__new__(Reply)
+        cdef list outcome = slots[-1][0]
         reply.lost_acks, reply.lost_others, reply.known_seqs, reply.claimed = set(), set(), {}, []
-        last_seq, reply.time, hint = slots[-1][0]
-        reply.hint = self.texts.state.take_hint(hint, self.claims and not slots[self.claim_slot])
+        seq, reply.time, hint = outcome[0], outcome[-2], outcome[-1]
         if self.publishes:
-            reply.base = last_seq - 1
+            reply.base = seq - 1
         if self.acks and not slots[self.ack_slot]:
             reply.lost_acks.add(0)
-        if self.claims:
-            reply.claimed.append(_unpacked_leases(slots[self.claim_slot], reply.time + self.visibility))
+        if self.claims_one:
+            reply.claimed.append([] if seq is None else [outcome[:CLAIMED_FIELDS]])
+        elif self.claims:
+            reply.claimed.append(_unpacked_leases(slots[-2], reply.time + self.visibility))
+        reply.hint = self.texts.state.take_hint(hint, self.claims and not reply.claimed[0])
         return [reply]
 
     cdef int _publish(self, Publish call) except -1:
@@ -40,9 +44,12 @@ cdef class SingleProgram(StatementList):
 
     cdef int _ack(self, Settlement call) except -1:
         self.acks, self.ack_slot = True, len(self.sql)
-        self._add(SINGLE_ACK, [call.lease.seq, call._token(), call.lease.group_id])
-        self._add(GROUPS_READY, [_json({call.lease.group_id: 0})])
+        message = [call.lease.seq, call._token(), call.lease.group_id]
+        self._add(SINGLE_HELD, message)
+        self._add(SINGLE_ACK, message)
+        self._add(SINGLE_READY, [call.lease.group_id])
         self._add(GROUPS_DRAIN, [])
+        self._add(SINGLE_END, [])
         return 0
 
     cdef int _claim(self, ClaimSet claims) except -1:
@@ -51,9 +58,16 @@ cdef class SingleProgram(StatementList):
             self._add_indexed(WAKE_INDEXED, [claims.limit + EXTRA_GROUPS_TO_WAKE, None, claims._chosen()])
         else:
             self._add(WAKE_DUE, [claims.limit + EXTRA_GROUPS_TO_WAKE])
-        self._choose_groups(claims, claims.limit)
-        self.claim_slot = len(self.sql)
-        self._add(CLAIM_HEADS, [claims.token, claims.visibility])
+        lease = [claims.token, claims.visibility]
+        self.claims_one = claims.limit == 1 and claims.group_filter is None and not claims.is_ahead
+        if self.claims_one:
+            self._add(SINGLE_STAMP, [claims.visibility])
+            self._add(SINGLE_LEASE, lease)
+            self._add(SINGLE_CLAIMED, lease)
+        else:
+            self._choose_groups(claims, claims.limit)
+            self._add(CLAIM_HEADS, lease)
+            self._add(SINGLE_OUTCOME, [])
         return 0
 
 
@@ -67,14 +81,14 @@ cdef SingleProgram _single_program(Batch batch, StatementTexts texts, str lane, 
     if batch.publishes:
         program._publish(batch.publishes[0])
         return program
-    program._add_timed(CLOCK_STEP, [0.0, CLAIM_TURNS if batch.claim_sets else 0, 0.0])
+    program._add_timed(SINGLE_STEP, [0.0, CLAIM_TURNS if batch.claim_sets else 0, len(batch.acks)])
     if batch.acks:
         program._ack(batch.acks[0])
     if batch.claim_sets:
         batch._name_claims(lane, number, name)
         program._claim(batch.claim_sets[0])
-    program._add(SINGLE_END, [])
-    program._add(SINGLE_OUTCOME, [])
+    else:
+        program._add(SINGLE_OUTCOME, [])
     return program
 
 

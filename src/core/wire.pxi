@@ -104,6 +104,7 @@ PARAMETERS = {
     "lane_step_publishing": ("lane", "number", "now"),
     "lanes_step": ("requests", "now"),
     "clock_step": ("now", "turns", "least_step"),
+    "single_step": ("now", "turns", "busy"),
     "single_clock": ("now",),
     "stored_message": ("group_id", "event", "now"),
     "stored_publish": ("lane", "number", "now", "group_id", "priority"),

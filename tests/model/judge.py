@@ -51,7 +51,7 @@ OPERATIONS = {
     "give back": UNCLAIM,
 }
 HOW = {operation: how for how, operation in OPERATIONS.items()}
-READS = ("claim_heads", "run_claim", "stored_claim", "lone_claim", "lone_ack_claim")
+READS = ("claim_heads", "single_claimed", "run_claim", "stored_claim", "lone_claim", "lone_ack_claim")
 # Added to a hint when a timer is due.
 TIMER_DUE = 1024
 # How many leases in hand are remembered.

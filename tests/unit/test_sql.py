@@ -28,8 +28,6 @@ LONG_READS = (
     "groups_name", "groups_blocked", "groups_unserved_in", "groups_held_up", "groups_left_list", "groups_left_prefix",
     "stats_parts_high", "stats_ready_in_pause", "stats_waiting_in_pause", "stats_paused",
 )  # fmt: skip
-# Statements with RETURNING that only SQLite gets.
-FILE_ONLY = ("single_ack",)
 # Reads the wall clock of the node that answers, and is never in the log either.
 WALL = "server_wall"
 # Expressions whose result may differ between nodes or between two runs.
@@ -125,8 +123,6 @@ def test_a_statement_does_the_same_on_every_node() -> None:
 
 def test_only_named_statements_return_rows_and_rqlite_sees_that_they_do() -> None:
     for name, text in ALL:
-        if name in FILE_ONLY:
-            continue
         words = re.findall(r"\bRETURNING\b", bare(text), re.IGNORECASE)
         assert len(words) == (name in RETURNING), name
         if name in RETURNING:
@@ -159,6 +155,8 @@ def test_rows_of_a_read_are_never_asked_of_a_write(queue: str | None) -> None:
         "run_read_bare",
         "dedup_seqs_again",
         "outcome_again",
+        "single_held",
+        "single_claimed",
         "single_outcome",
     }
 

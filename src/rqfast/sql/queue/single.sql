@@ -1,5 +1,8 @@
--- A SQLite file is written by the process that makes the call, so a plain publish or ack that has a transaction for
--- itself is never sent twice. It needs no lane, and its values are parameters instead of JSON lists.
+-- A SQLite file is written by the process that makes the call, so a plain call that has a transaction for itself is
+-- never sent twice. It needs no lane, and its values are parameters instead of JSON lists.
+--
+-- These statements have neither IN nor RETURNING. For each of them SQLite makes a temporary table, which costs more
+-- than another statement. tests/model/test_single.py checks that they leave the same rows as the general ones.
 
 -- name: single_clock
 -- parameters: now
@@ -25,15 +28,50 @@ INSERT INTO {groups}(group_id,priority,turn) VALUES(:group_id,:priority,(SELECT 
 -- fragment: own_message
 FROM {messages} WHERE seq=:seq AND locked_by=:token AND group_id=:group_id
 
--- name: single_ack
+-- name: single_step
+-- parameters: now, turns, busy
+-- Like clock_step. Only an ack sets busy, because the token of a claim shows that it is ours.
+UPDATE OR FAIL {state} SET t=max(t,:now),fresh=turn-1,turn=turn+:turns,busy=:busy
+WHERE id=1  -- SQLite has less to do if it knows that there is only one row.
+
+-- name: single_held
 -- parameters: seq, token, group_id
 -- Return a row unless the lease was lost.
-DELETE {own_message} RETURNING seq
+SELECT seq {own_message}
+
+-- name: single_ack
+-- parameters: seq, token, group_id
+DELETE {own_message}
+
+-- name: single_ready
+-- parameters: group_id
+-- Like groups_ready.
+UPDATE OR FAIL {groups} INDEXED BY {g_key} SET ready_at={ready_at} WHERE group_id=:group_id
 
 -- name: single_end
--- Ends a request that began with clock_step and has no outcome.
-UPDATE {state} SET busy=0
+-- Ends an ack.
+UPDATE OR FAIL {state} SET busy=0 WHERE id=1
+
+-- name: single_stamp
+-- parameters: visibility
+-- Like claim_any, for one group.
+UPDATE OR FAIL {groups} INDEXED BY {g_key} SET {stamp}
+WHERE group_id=(SELECT id FROM {any} WHERE {going} ORDER BY turn,r LIMIT 1)
+
+-- name: single_lease
+-- parameters: token, visibility
+-- Like claim_heads. No group is stamped if a limit has refused it.
+UPDATE OR FAIL {messages} SET {new_lease} WHERE seq=(SELECT h FROM {served} WHERE {just_stamped}) AND {not_expired({t})}
+
+-- name: single_claimed
+-- parameters: token, visibility
+-- The leased message as claim_read returns it, the time and the hint. Without a message, seq is NULL.
+SELECT seq,CAST(m.group_id AS TEXT) AS id,event,rank,headers,published_at,"key",attempts,lock_expiry
+    ,max(priority,0) AS priority,g.turn,expires,t,hint
+FROM (SELECT t,turn,{plain_hint} AS hint FROM {state}) s
+LEFT JOIN {groups} g INDEXED BY {g_due} ON ready_at<>0 AND ready_at=t+:visibility AND g.turn=s.turn
+LEFT JOIN {messages} m INDEXED BY {m_lock} ON m.group_id=g.group_id AND lock_expiry=ready_at AND locked_by=:token
 
 -- name: single_outcome
--- The last seq, the time, and the hint of outcome. In a file, reading them takes half as long as RETURNING.
-SELECT (SELECT seq FROM sqlite_sequence WHERE name='{messages_raw}'),t,{plain_hint} FROM {state}
+-- The last seq, the time, and the hint of outcome.
+SELECT (SELECT seq FROM sqlite_sequence WHERE name='{messages_raw}') AS seq,t,{plain_hint} AS hint FROM {state}
