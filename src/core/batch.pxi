@@ -265,7 +265,10 @@ cdef class Batch:
     def stream_calls(self):
         """How many of its operations belong to streams."""
         cdef Operation call
-        return sum([call.stream is not None for call in self.publishes + self.acks])
+        cdef Py_ssize_t count = 0
+        for call in self.publishes + self.acks:
+            count += call.stream is not None
+        return count
 
     @property
     def is_splittable(self):
@@ -672,7 +675,9 @@ cdef class Batch:
             leases = _runs_from_rows(sorted(rows, key=_claim_order_key), claim_set.token, claim_set.runs, decode, clock)
             groups = sum([lease._place == 0 for lease in leases])
         else:
-            leases = [_lease_from_row(row, claim_set.token, decode, clock) for row in sorted(rows, key=_seq_of)]
+            if count > 1:
+                rows = sorted(rows, key=_seq_of)
+            leases = [_lease_from_row(row, claim_set.token, decode, clock) for row in rows]
         # A short run or a claim of chosen groups says nothing about other groups.
         if groups < claim_set._groups() and claim_set.group_filter is None:
             outcome.exhausted_priorities.append(claim_set.min_priority)

@@ -144,31 +144,13 @@ cdef class Submitter:
 
     def claim(self, worker_id, visibility, min_priority, wait, lease):
         """Claim a message without waiting for one. Also acknowledge `lease` unless it is None."""
-        cdef Claim call
         cdef Settlement settle
-        cdef double seconds
-        cdef int level = 0 if min_priority is _ZERO else _small_int(min_priority, 4)
-        if worker_id is None:
-            worker_id = self.default_worker_id()
-        if level < 0 or type(worker_id) is not str or wait is not _ZERO:
+        if wait is not _ZERO or not (lease is None or type(lease) is Lease):
             return None
-        if type(visibility) is float:
-            seconds = visibility
-        else:
-            seconds = _small_int(visibility, 1 << 30)
-        if not 0 < seconds < INFINITY:
+        cdef Claim call = make_simple_claim(
+            self.default_worker_id() if worker_id is None else worker_id, visibility, min_priority, 1, False)
+        if call is None or not (lease is not None or self.batcher.waiting() or self.can_claim_now(call.min_priority)):
             return None
-        if lease is None:
-            if not self.batcher.waiting() and not self.can_claim_now(level):
-                return None
-        elif type(lease) is not Lease:
-            return None
-        check_id(worker_id, "worker_id")
-        call = Claim.__new__(Claim)
-        call.worker = <str>worker_id
-        call.visibility = seconds
-        call.min_priority = level
-        call.limit = 1
         future = self.new_future()
         claimed = _claim_future(future, self.unclaim)
         call.future = future
@@ -179,6 +161,22 @@ cdef class Submitter:
             call.ack = settle
         self._start(call)
         return claimed
+
+
+cpdef Claim make_simple_claim(worker_id, visibility, min_priority, limit, bint wants_list):
+    """Return a claim of one message of any group, or None if an argument needs the checks in Python."""
+    cdef int level = 0 if min_priority is _ZERO else _small_int(min_priority, 4)
+    cdef double seconds = <double>visibility if type(visibility) is float else _small_int(visibility, 1 << 30)
+    if level < 0 or type(worker_id) is not str or not 0 < seconds < INFINITY or _small_int(limit, 1) != 1:
+        return None
+    check_id(worker_id, "worker_id")
+    cdef Claim call = Claim.__new__(Claim)
+    call.worker = <str>worker_id
+    call.visibility = seconds
+    call.min_priority = level
+    call.limit = call.depth = 1
+    call.wants_list = wants_list
+    return call
 
 
 cdef Settlement _acknowledgement(Lease lease):

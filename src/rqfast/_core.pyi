@@ -72,6 +72,9 @@ def make_publish(
     expires: float = 0.0,
     per_group: bool = False,
 ) -> Publish: ...
+def make_simple_claim(
+    worker_id: Any, visibility: Any, min_priority: Any, limit: Any, wants_list: bool
+) -> Claim | None: ...
 def make_simple_publish(
     group_id: Any,
     event: Any,

@@ -69,10 +69,10 @@ class QueueClock:
 
         If t is from an earlier moment, `at` is that moment on the monotonic clock.
         """
-        if self.source is not None:
-            self._base = max(self._base, t)
-        else:
-            self._base = max(self._base, t - (time.monotonic() if at is None else at))
+        if self.source is None:
+            t -= time.monotonic() if at is None else at
+        if t > self._base:
+            self._base = t
 
 
 def needs_jump(reading: Reading, wall: float) -> bool:

@@ -21,15 +21,16 @@ class NonReentrantLock:
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
+        # Not documented, but `threading.Condition` relies on it as well.
+        self._is_owned: Callable[[], bool] = self._lock._is_owned  # type: ignore[attr-defined]
 
     @property
     def is_mine(self) -> bool:
-        # Not documented, but `threading.Condition` relies on it as well.
-        return bool(self._lock._is_owned())  # type: ignore[attr-defined]
+        return self._is_owned()
 
     def refuse_nested(self) -> None:
         """Raise RqfastError if this thread holds the lock."""
-        if self.is_mine:
+        if self._is_owned():
             raise RqfastError(
                 "a signal handler, __del__ or log handler that runs inside another call of its thread cannot wait for "
                 "the queue; nothing was applied. Call publish_soon() there, or use another thread"
@@ -37,7 +38,8 @@ class NonReentrantLock:
 
     def run(self, work: Callable[[], T]) -> T:
         """Run `work` while this thread holds the lock. Raise RqfastError if it already does."""
-        self.refuse_nested()
+        if self._is_owned():
+            self.refuse_nested()
         try:
             with self._lock:
                 return work()

@@ -229,14 +229,16 @@ class BlockingSqliteDispatcher:
 
     def _run_batch(self) -> None:
         """Run the waiting calls. If this is interrupted (Ctrl-C), the next run finishes or repeats the batch."""
-        self._recover()
+        if (interrupted := self._batcher.unfinished()) is not None:
+            self._recover(interrupted)
         self._batcher.take_in(self._arrived)
         batch = self._batcher.next_batch()
         if batch is None:
             return
         batch.cleanup_priority, self._cleanup_priority = self._cleanup_priority, None
         began, self._retry_at = time.monotonic(), -math.inf
-        batch.since = min(began, self.outgoing.stalled_since)
+        stalled_since = self.outgoing.stalled_since
+        batch.since = stalled_since if stalled_since < began else began
         try:
             reply = self._database.run(batch)
         except Unavailable as error:
@@ -267,11 +269,8 @@ class BlockingSqliteDispatcher:
             with suppress(RuntimeError):
                 self._runner.want()
 
-    def _recover(self) -> None:
+    def _recover(self, batch: Batch) -> None:
         """Finish an interrupted batch. If it was not applied, put it back at the front of the queue."""
-        batch = self._batcher.unfinished()
-        if batch is None:
-            return
         if batch.outcome is None:
             reply = self._database.recover(batch)
             if reply is None:
@@ -292,8 +291,9 @@ class BlockingSqliteDispatcher:
             call.resolve(leases if call.wants_list else leases[0])
         for call in outcome.empty_claims:
             call.resolve(None)
-        for lease in one_per_run(outcome.to_unclaim):
-            self._batcher.add(unclaim(lease))
+        if outcome.to_unclaim:
+            for lease in one_per_run(outcome.to_unclaim):
+                self._batcher.add(unclaim(lease))
         self._batcher.finish(batch)
         try:
             if outcome.to_unclaim:
@@ -324,8 +324,8 @@ class BlockingSqliteDispatcher:
     def claim(self, call: Claim, acks: Sequence[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
         """Claim messages, and poll until `wait_until`. The last of `acks` commits with the claim."""
         call.follow_all()
-        for ack in acks[-1:]:
-            ack.attach_claim(call)
+        if acks:
+            acks[-1].attach_claim(call)
         start_timeout(call, time.monotonic(), self.timeout)
         return self._claim_until(call, acks[:-1], on_lost)
 
@@ -407,17 +407,20 @@ class BlockingSqliteDispatcher:
             self._steps.indexes.choose(call)
 
     def _claim_once(self, call: Claim, acks: Sequence[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
-        slot, others = ResultSlot(), ResultSlot()
+        slot = ResultSlot()
         call.future, call.has_polled = slot, False
-        collect_results(others, list(acks), call.deadline)
+        if acks:
+            others = ResultSlot()
+            collect_results(others, list(acks), call.deadline)
         if call.ack is not None:
             share_deadline(call.ack, call.deadline)
         outcomes: Sequence[Any] = ()
         try:
             self.start([*acks, call])
+            failure = None
             if acks:
                 outcomes = self.wait(others)
-            failure = first_failure(outcomes, on_lost)
+                failure = first_failure(outcomes, on_lost)
             self.wait(slot)
             if failure is not None:
                 raise accurate_error(failure, [None])

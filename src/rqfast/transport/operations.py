@@ -243,17 +243,20 @@ class OperationFactory:
         run: bool = False,
     ) -> _core.Claim:
         """Create a claim. Its wait starts now."""
-        worker = default_worker_id() if worker_id is None else _core.check_id(worker_id, "worker_id")
-        call = _core.Claim(
-            worker,
-            validation.seconds(visibility, "visibility", positive=True),
-            validation.priority(min_priority, "min_priority"),
-            validation.limit(limit),
-            wants_list,
-            run,
-            _chosen_groups(group_id, prefix),
-        )
-        _core.start_wait(call, time.monotonic(), validation.wait(wait))
+        worker = default_worker_id() if worker_id is None else worker_id
+        is_plain = group_id is None and prefix is None and not run
+        call = _core.make_simple_claim(worker, visibility, min_priority, limit, wants_list) if is_plain else None
+        if call is None:
+            call = _core.Claim(
+                worker if worker_id is None else _core.check_id(worker, "worker_id"),
+                validation.seconds(visibility, "visibility", positive=True),
+                validation.priority(min_priority, "min_priority"),
+                validation.limit(limit),
+                wants_list,
+                run,
+                _chosen_groups(group_id, prefix),
+            )
+        _core.start_wait(call, time.monotonic(), 0.0 if type(wait) is int and wait == 0 else validation.wait(wait))
         return call
 
     def ack(self, lease: Any) -> _core.Settlement:
@@ -261,7 +264,7 @@ class OperationFactory:
 
     def nack(self, lease: Any, delay: Any, count: Any) -> _core.Settlement:
         """Create a nack. With a delay, it parks the group."""
-        seconds = validation.seconds(delay, "delay")
+        seconds = 0.0 if type(delay) is int and delay == 0 else validation.seconds(delay, "delay")
         how = _core.PARK if seconds else _core.NACK
         return _core.Settlement(validation.lease(lease), how, seconds, None, not validation.boolean(count, "count"))
 

@@ -14,7 +14,17 @@ from types import TracebackType
 from typing import Any, Generic, Literal, Self, overload
 
 from .. import validation
-from .._core import Claim, Lease, Operation, ResultSlot, Settlement, Transaction, collect_results, share_deadline
+from .._core import (
+    Claim,
+    Lease,
+    Operation,
+    Publish,
+    ResultSlot,
+    Settlement,
+    Transaction,
+    collect_results,
+    share_deadline,
+)
 from ..backends.base import Query
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
@@ -159,16 +169,22 @@ class Transport(Generic[T], metaclass=TransportType):
             >>> t.publish("customer-7", order, with_statements=[["INSERT INTO orders VALUES(?, ?)", 7, 99.5]])
             >>> t.publish("search", {"reindex": 7}, key="reindex-7", if_waiting="skip")
         """
-        with self._hooks.one("publish", group_id, headers) if self._hooks else UNOBSERVED as sending:
+        make = self._operations.publish
+        if not self._hooks:
+            call = make(group_id, event, priority, delay, rank, headers, dedup_id, key, if_waiting, expires)
+            return self._send_message(call, with_statements, connection)
+        with self._hooks.one("publish", group_id, headers) as sending:
             headers = sending.headers(headers)
-            call = self._operations.publish(
-                group_id, event, priority, delay, rank, headers, dedup_id, key, if_waiting, expires
-            )
-            self._dispatcher.outgoing.check((call,))
-            if connection is not None:
-                validation.validate_exclusive(with_statements)
-                return sending.done(self._dispatcher.publish_on(connection, call))
-            return sending.done(self._run(call, self._operations.transaction([call], (), with_statements)))
+            call = make(group_id, event, priority, delay, rank, headers, dedup_id, key, if_waiting, expires)
+            return sending.done(self._send_message(call, with_statements, connection))
+
+    def _send_message(self, call: Publish, with_statements: Iterable[Sequence[Any]], connection: Any) -> int:
+        self._dispatcher.outgoing.check((call,))
+        if connection is not None:
+            validation.validate_exclusive(with_statements)
+            return self._dispatcher.publish_on(connection, call)
+        transaction = self._operations.transaction([call], (), with_statements) if with_statements else None
+        return self._dispatcher.run(call, transaction)
 
     def publish_to(
         self,
@@ -492,8 +508,9 @@ class Transport(Generic[T], metaclass=TransportType):
         Example:
             >>> t.ack(lease, publish=[("invoices", {"order": 7})])
         """
-        if self._options.ack_soon and not publish and not with_statements:
-            self._dispatcher.start_soon(self._operations.ack(lease))
+        if not publish and not with_statements:
+            settle = self._dispatcher.start_soon if self._options.ack_soon else self._settle
+            settle(self._operations.ack(lease))
             return
         messages = message_list(publish)
         with self._hooks.ack("ack", messages) if self._hooks and messages else UNOBSERVED as sending:
@@ -566,7 +583,7 @@ class Transport(Generic[T], metaclass=TransportType):
         self, call: Settlement, transaction: Transaction | None = None, sending: PublishCall = UNOBSERVED
     ) -> None:
         try:
-            sending.done(self._run(call, transaction))
+            sending.done(self._dispatcher.run(call, transaction))
         except LeaseLost as error:
             if self._on_lost is None:
                 raise

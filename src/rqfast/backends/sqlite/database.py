@@ -174,10 +174,12 @@ class SqliteDatabase:
             StatementError, SchemaError: SQLite refused. Nothing was applied.
         """
         self._open_writer()
-        self._keep_up()
+        if self._upkeep.is_due:
+            self._keep_up()
         if self.path == ":memory:":
             self._schema.create_other_queues(batch)
-        since, self._locked_since = min(batch.since, self._locked_since), math.inf
+        since = self._locked_since if self._locked_since < batch.since else batch.since
+        self._locked_since = math.inf
         # Calls that have waited already may have little time left.
         is_short = batch.stream_calls == batch.rows or time.monotonic() - since > SHORT_BUSY_TIMEOUT
         timeouts = self._lock_timeouts(since, is_short) if is_short else None
@@ -222,11 +224,12 @@ class SqliteDatabase:
 
     def _committed(self, program: Program | SingleProgram, rows: list[Any]) -> Reply:
         """Return the reply to a transaction."""
-        if isinstance(program, Program):
-            self._request_number = program.requests[0].number
+        if isinstance(program, SingleProgram):
+            return program.replies(rows[:-1])[0]
+        self._request_number = program.requests[0].number
         return self.reply_of(program, rows[:-1])
 
-    def reply_of(self, program: Program | SingleProgram, slots: list[Any]) -> Reply:
+    def reply_of(self, program: Program, slots: list[Any]) -> Reply:
         """Return the reply to the only request of a program, from the rows of its statements."""
         replies = program.replies(slots)
         if replies is None:
@@ -299,7 +302,8 @@ class SqliteDatabase:
 
     def run_together(self, requests: list[Request]) -> list[Reply]:
         """Run the requests of several lanes as one transaction. See `Backend`."""
-        self._keep_up()
+        if self._upkeep.is_due:
+            self._keep_up()
         program = merge(self._texts, requests)
         # A refused request goes back to its client, which can tell new messages from follow-ups.
         adds = Load(NEW if any(request.publish_count or request.after_claims for request in requests) else 0.0)
@@ -332,9 +336,7 @@ class SqliteDatabase:
         return dict(rows)
 
     def _keep_up(self) -> None:
-        """Run one round of the hourly upkeep if it is due. It stays due while old rows are left."""
-        if not self._upkeep.is_due:
-            return
+        """Run one round of the hourly upkeep. It stays due while old rows are left."""
         left = None
         try:
             self._open_writer().transaction(self._upkeep.round(self._prune_start), timeouts=(UPKEEP_BUSY_TIMEOUT,) * 2)

@@ -94,7 +94,7 @@ class SqliteWriter:
     ) -> list[list[Any]]:
         """Run statements. Add the rows of each to `rows`, and None after the commit."""
         self.statement_index, self.phase = -1, "begin"
-        return self.connection.run(partial(self._write, program, [] if rows is None else rows, timeouts, adds))
+        return self.connection.run(lambda db: self._write(program, [] if rows is None else rows, timeouts, adds, db))
 
     def _write(
         self,
@@ -147,5 +147,6 @@ class SqliteWriter:
     def _execute(self, db: sqlite3.Connection, program: list[list[Any]], rows: list[Any]) -> None:
         rows.clear()
         for self.statement_index, statement in enumerate(program):
-            rows.append(list(map(list, db.execute(statement[0], statement[1:]))))
+            found = db.execute(statement[0], statement[1:]).fetchall()
+            rows.append(found and [[*row] for row in found])
         self.statement_index, self.phase = -1, "commit"
