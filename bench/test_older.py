@@ -14,8 +14,8 @@ from .harness.distance import sides_of
 from .harness.launch import Program
 from .harness.servers import Server
 from .harness.sizes import Sizes
+from .ordinary import FAMILIES
 from .programs import lone, single
-from .test_programs import FAMILIES
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.against, pytest.mark.full]
 ON_FILES_TOO = True

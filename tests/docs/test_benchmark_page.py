@@ -131,7 +131,7 @@ def test_an_older_commit_changes_nothing(tmp_path):
 
 
 def test_the_programs_of_the_readme_are_measured():
-    source = (render.ROOT / "bench/test_programs.py").read_text(encoding="utf-8")
+    source = (render.ROOT / "bench/ordinary.py").read_text(encoding="utf-8")
     assert [what for what in render.README_ROWS if f'"{what}"' not in source] == []
 
 

@@ -6,9 +6,8 @@ import random
 import secrets
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -16,63 +15,20 @@ import pytest
 
 import rqfast
 from tests.fault.calls import CALLS, GROUP, Call, empty, rows, take
+from tests.fault.faults import FAULTS, own_queue, removed, side_by_side
 from tests.fault.queues import FaultyQueue
 from tests.fault.recorded import Crew
 from tests.support.cluster import wait_until
-from tests.support.ports import NOWHERE
 from tests.support.proxy import Fault, Match, Proxy, Rule, contains, is_write
-from tests.support.views import QueueUnderTest, View, queue_name
+from tests.support.views import QueueUnderTest, View
 
 PATIENCE = 30.0  # timeout for calls on a busy machine
-REDIRECT = [("Location", f"{NOWHERE}/db/execute?transaction")]
-
-FAULTS: dict[str, Callable[[Proxy, Match], Rule]] = {
-    "cut before it is delivered": lambda proxy, match: proxy.cut_before(match),
-    "cut after it was delivered": lambda proxy, match: proxy.cut_after(match),
-    "half a reply": lambda proxy, match: proxy.cut_half(match),
-    "late request": lambda proxy, match: proxy.delay(0.2, match),
-    "late reply": lambda proxy, match: proxy.delay(0.2, match, reply=True),
-    "applied, never answered": lambda proxy, match: proxy.stall(match),
-    "not delivered, never answered": lambda proxy, match: proxy.stall(match, delivered=False),
-    "500": lambda proxy, match: proxy.answer(500, b"something never heard of", match),
-    "500 of what was applied": lambda proxy, match: proxy.answer(500, b"never heard of", match, delivered=True),
-    "503": lambda proxy, match: proxy.answer(503, b"leader not found", match),
-    "301 to where nobody is": lambda proxy, match: proxy.answer(301, b"", match, headers=REDIRECT),
-    "301 to itself": lambda proxy, match: proxy.answer(301, b"", match, headers=[("Location", proxy.url)]),
-    "garbage": lambda proxy, match: proxy.answer(200, b"garbage", match),
-    "garbage of what was applied": lambda proxy, match: proxy.answer(200, b'{"results":[{', match, delivered=True),
-}
 MADE = {call.name: call for call in CALLS}
 ESSENTIAL = [MADE[name] for name in ("publish", "publish with a dedup id", "claim", "ack", "nack", "extend")]
 
 
-@contextmanager
-def own_queue(q: FaultyQueue) -> Iterator[QueueUnderTest]:
-    """Another queue behind the same proxies. `contains(queue)` matches only its writes."""
-    own = QueueUnderTest(q.engine, q.colour, q.database, queue_name())
-    own.url = q.url
-    with closing(own):
-        yield own
-
-
-def side_by_side(step: Callable[[Any], None], things: Iterable[Any]) -> None:
-    """Run `step` for each thing in its own thread. Raise the first failure after all have ended."""
-    things = list(things)
-    with ThreadPoolExecutor(len(things)) as pool:
-        for future in [pool.submit(step, thing) for thing in things]:
-            future.result()
-
-
 def on_all(q: FaultyQueue, fault: Callable[[Proxy, Match], Rule], match: Match) -> list[Rule]:
     return [fault(proxy, match) for proxy in q.proxied.proxies]
-
-
-def removed(rules: list[Rule]) -> int:
-    """Remove and release the rules. Return their hit count."""
-    for rule in rules:
-        rule.remove()
-        rule.release()
-    return sum(len(rule.hits) for rule in rules)
 
 
 def test_each_fault_meets_each_call_once(any_q: FaultyQueue) -> None:

@@ -12,6 +12,7 @@ import pytest
 
 import rqfast
 from tests.fault.calls import EACH, GROUP, Call, check_once, empty, own_rows, publish_again, rows, take
+from tests.fault.faults import LOST_LEADERSHIP, NOT_LEADER
 from tests.fault.queues import FaultyQueue
 from tests.support.ports import NOWHERE
 from tests.support.proxy import Exchange, Proxy, Rule, contains, is_write
@@ -20,8 +21,6 @@ from tests.support.views import View
 
 pytestmark = pytest.mark.cluster
 
-NOT_LEADER = b'{"results":[],"error":"not leader"}'
-LOST_LEADERSHIP = b'{"results":[],"error":"leadership lost while committing log"}'
 PROXIED = b'{"results":[],"error":"node failed to process Execute on remote node at x: read protobuf length: EOF"}'
 
 
