@@ -98,6 +98,15 @@ def any_q(request: pytest.FixtureRequest) -> Iterator[FaultyQueue]:
         yield q
 
 
+@pytest.fixture(params=EACH_ENGINE[:2])
+def blocking(request: pytest.FixtureRequest) -> Iterator[FaultyQueue]:
+    """A queue with blocking transports, behind the proxy of a single server."""
+    engine = request.param
+    server = request.getfixturevalue(engine.replace(" ", "_"))
+    with faulty_queue(engine, "sync", DevCluster(server) if engine == "dev server" else server) as q:
+        yield q
+
+
 @pytest.fixture
 def crew(tmp_path: Path) -> Crew:
     """A load whose history is checked."""

@@ -27,6 +27,7 @@ from tests.support.ports import WINDOWS_REFUSAL_SECONDS, Port, refuses_at_once
 T = TypeVar("T")
 Headers = list[tuple[str, str]]
 Change = Callable[[bytes], bytes]
+Frame = Callable[[bytes], list[bytes]]
 
 SECONDS = 60.0
 MAX_HEAD = 1 << 20
@@ -106,6 +107,7 @@ class Rule:
     body: bytes = b""
     headers: Headers = field(default_factory=list)
     change: Change | None = None
+    frame: Frame | None = None
     hits: list[Exchange] = field(default_factory=list)
     released: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -279,6 +281,10 @@ class Proxy:
         made = Rule(self, Fault.REWRITE, match, times.get("count", 1), times.get("skip", 0))
         made.change = change
         return self._add(made)
+
+    def reframe(self, frame: Frame, match: Match = is_write) -> Rule:
+        """Deliver a request, and send the raw pieces that `frame` makes of the reply's body. An empty one closes."""
+        return self._add(Rule(self, Fault.REWRITE, match, 1, frame=frame))
 
     def repeat_as_follower(self, error: str) -> Rule:
         """Deliver the next write that a follower may forward, but report `error` as the answer to its second copy.
@@ -459,6 +465,8 @@ class Proxy:
         if rule.fault is Fault.ANSWER:
             answer = _Reply(rule.status, "fault", rule.headers, rule.body)
         assert answer is not None
+        if rule.frame is not None:
+            return await _write_pieces(rule.frame(answer.body), writer)
         if rule.change is not None:
             answer.body = rule.change(answer.body)
         return await self._reply(exchange, answer, writer)
@@ -616,6 +624,15 @@ class _Upstream:
         if self._streams is not None:
             self._streams[1].transport.abort()
             self._streams = None
+
+
+async def _write_pieces(pieces: list[bytes], writer: asyncio.StreamWriter) -> bool:
+    """Pause after each piece, so that the client reads it alone. Return False if the connection must close."""
+    for piece in pieces:
+        writer.write(piece)
+        await writer.drain()
+        await asyncio.sleep(0.005)
+    return all(pieces)
 
 
 async def _read_head(reader: asyncio.StreamReader) -> tuple[str, Headers] | None:
