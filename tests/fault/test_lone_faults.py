@@ -160,7 +160,8 @@ def test_a_lost_lease_is_reported(blocking: FaultyQueue, name: str) -> None:
 
 
 @pytest.mark.steady_clock
-def test_a_first_copy_without_an_answer_makes_the_outcome_unknown(blocking: FaultyQueue) -> None:
+@pytest.mark.parametrize("fault", ["cut_after", "stall"])
+def test_a_first_copy_without_an_answer_makes_the_outcome_unknown(blocking: FaultyQueue, fault: str) -> None:
     """All later copies are plainly refused. The loop must still not report that nothing was applied."""
     proxy, headers = blocking.proxy, [("X-Rqlite-Version", "10")]
 
@@ -169,7 +170,7 @@ def test_a_first_copy_without_an_answer_makes_the_outcome_unknown(blocking: Faul
             view, match = q.open(timeout=4), contains(str(q.queue))
             for watched in trials():
                 state = prepared(q, view, call)
-                first = proxy.cut_after(match)
+                first = getattr(proxy, fault)(match)
                 later = proxy.answer(
                     503,
                     b"leader not found\n",
