@@ -120,6 +120,13 @@ def test_a_late_or_doubled_first_copy_changes_nothing(blocking: FaultyQueue, cal
             assert rows(q, COLUMNS) == before
 
 
+def test_a_garbled_chunk_on_the_loop(blocking: FaultyQueue) -> None:
+    """The first call of a transport takes the usual way."""
+    view = blocking.open()
+    blocking.proxy.reframe(lambda body: [CHUNKED, chunk(body[:1]) + b"zz\r\n", CLOSE])
+    assert [(view.publish(GROUP, 0),)] == rows(blocking)
+
+
 def test_an_idle_connection_is_closed_before_each_call(blocking: FaultyQueue) -> None:
     view = blocking.open()
     for call in LONE.values():

@@ -144,6 +144,11 @@ class Post:
                 self.received += len(self._pieces[-1])
         except aiohttp.http.HttpProcessingError as error:
             raise invalid_http(error) from error
+        except RuntimeError as error:
+            # After a garbled chunk, aiohttp closes the connection, and the reader of the body learns only that.
+            if protocol.transport is not None:
+                raise
+            raise aiohttp.ClientPayloadError("the connection ended inside the body of the reply") from error
         if self.is_piped and message.code != 200:
             # A proxy may have mangled the request. A copy on its own connection gets the true answer.
             raise aiohttp.ClientPayloadError(f"HTTP {message.code} for a pipelined request")
