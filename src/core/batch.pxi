@@ -598,6 +598,9 @@ cdef class Batch:
 
     def resolve(self, Reply reply not None, double now, decode, clock):
         """Give each operation its result. `now` is an estimate of the queue's time."""
+        if self.outcome is not None:
+            # After a signal, both the calling thread and the event loop may finish a lone call.
+            return self.outcome
         cdef ReplySummary outcome = ReplySummary()
         outcome.t = reply.time
         hint = reply.hint

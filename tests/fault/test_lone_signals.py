@@ -199,3 +199,27 @@ def test_a_signal_handler_closes_at_any_line(q: FaultyQueue, call: Call) -> None
                 assert state_of(q) in (before, RETURNED.get(call.name))
             else:
                 assert state_of(q) == after
+
+
+@pytest.mark.parametrize("options", [{}, {"group_id": GROUP}], ids=["short way", "loop"])
+def test_a_signal_handler_settles_and_closes_during_a_claim(blocking: FaultyQueue, options: dict[str, str]) -> None:
+    """The claim ends during the handler's nack. Its caller could neither use nor return that lease."""
+
+    def stop(*_: object) -> None:
+        removed([rule])
+        view.nack(held)
+        view.close()
+
+    q, view = blocking, blocking.open()
+    prepared(q, view, LONE["publish"])
+    view.publish("held", 0)
+    held = view.claim()
+    view.publish(GROUP, "a")
+    before = signal.signal(signal.SIGUSR1, stop)
+    try:
+        signal_at(rule := q.proxy.delay(reply=True, count=None), signal.SIGUSR1)
+        with pytest.raises(rqfast.Closed):
+            view.claim(**options)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+    assert state_of(q) == RETURNED["claim"]

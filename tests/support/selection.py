@@ -38,7 +38,7 @@ else:
 if not hasattr(socket, "AF_UNIX"):
     BACKENDS = tuple(backend for backend in BACKENDS if not backend.startswith("hub"))
 
-# Only on a file do sync calls have their own dispatcher. Elsewhere a sync client contains an async one.
+# Sync calls have their own dispatcher on a file, and the short way on rqlite, which `MORE_PLACES` covers.
 PLACES = {"embedded": MODES, "one node": ("async",), "hub on file": ("sync",)}
 # Three nodes differ from one node in replication, in leaders and in reads. So these modules run in more places.
 MORE_PLACES = {"three nodes": ("sync",), "hub on node": ("async",)}

@@ -9,12 +9,12 @@ from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from copy import copy
 from functools import partial
+from threading import get_ident
 from typing import Any, TypeVar
 
 from .._core import (
     BlockingResult,
     Claim,
-    ClaimFuture,
     Lease,
     Operation,
     Publish,
@@ -31,6 +31,7 @@ from ..errors import Closed, RqfastError, Unavailable
 from ..options import TransportOptions
 from ..sql import Statements
 from .async_dispatcher import DRAIN_TIMEOUT, Dispatcher
+from .claims.thread_claim import CLOSED, ThreadClaim
 from .combined_results import OnLost
 from .producers.outgoing import Steps
 from .producers.publish_many import LINGER
@@ -74,6 +75,8 @@ class BlockingLoopDispatcher:
         self._inbound: deque[tuple[Callable[[Any], None], Any, Sequence[Operation]] | list[Publish]] = deque()
         self.outgoing: ThreadOutgoing = ThreadOutgoing(self._options, backend.outage_timeout, self.name)
         self.outgoing.on_result = self._schedule_delivery
+        # Whoever pops a claim decides about its leases: its own call, or a `close` inside that call.
+        self._claiming: dict[ThreadClaim, bool] = {}
         self._wake = Wake()
         self._wake.has_begun = True
         self._dispatcher = Dispatcher(backend, self._options, self.outgoing)
@@ -245,51 +248,29 @@ class BlockingLoopDispatcher:
     def claim(self, call: Claim, acks: list[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
         """Claim messages. See `LoopClaims.claim`."""
         self.check_thread()
-        slot = call.future = self.new_slot()
+        claims, slot = self._dispatcher.claims, new_slot()
+        call.future = slot
+        claim = ThreadClaim(claims, call, slot, None if on_lost is None else [])
         # Other acks need the results of several calls, or a second claim.
         is_one_call = not acks or (len(acks) == 1 and on_lost is None)
-        if is_one_call and self._dispatcher.claims.is_plain(call, bool(acks)) and not self._inbound:
-            try:
-                self._dispatcher.claims.prepare(call, *acks)
-                if self._short_way.run(call, slot):
-                    leases: list[Lease[Any]] = slot.result()
-                    return leases
-            except BaseException:
-                # Interrupted. The loop may be giving it a lease right now, so only the loop can look at the slot.
-                self._thread.call_soon(lambda: self._dispatcher.claims.unclaim_soon(slot.leases()))
-                raise
-        return self._claim_on_loop(call, slot, acks, on_lost)
-
-    def _claim_on_loop(
-        self, call: Claim, slot: BlockingResult, acks: list[Settlement], on_lost: OnLost | None
-    ) -> list[Lease[Any]]:
-        started: list[ClaimFuture] = []
-        lost: list[Exception] = []
-
-        def start(_: object) -> None:
-            if slot.done():
-                return
-            claim = self._dispatcher.claims.claim(call, acks, None if on_lost is None else lost.append)
-            started.append(claim)
-            claim.add_done_callback(slot.set_result)
-
-        def drop() -> None:
-            for claim in started:
-                claim.drop()
-
         try:
-            self._run_on_loop(start, None, (call,))
-            claim: ClaimFuture = self.wait(slot)
+            self._claiming[claim] = True
+            if is_plain := is_one_call and claims.is_plain(call, bool(acks)) and not self._inbound:
+                claims.prepare(call, *acks)
+            if not (is_plain and self._short_way.run(call, slot)):
+                self._run_on_loop(claim.start, acks, (call,))
+                self._thread.wait(slot)
+            if not self._claiming.pop(claim, False):
+                raise Closed(CLOSED)
         except BaseException:
-            # Interrupted. Return the messages that this claim got or is just getting.
             slot.abandon()
-            with contextlib.suppress(RuntimeError):
-                self._thread.loop.call_soon_threadsafe(drop)
+            self._thread.call_soon(claim.drop)
+            self._claiming.pop(claim, False)
             raise
-        for error in lost:
+        for error in claim.lost or ():
             assert on_lost is not None
             on_lost(error)
-        leases: list[Lease[Any]] = claim.result()
+        leases: list[Lease[Any]] = (claim.future or slot).result()
         return leases
 
     def take_ahead(self, call: Claim) -> Lease[Any] | None:
@@ -333,6 +314,10 @@ class BlockingLoopDispatcher:
         if self._thread.is_current_thread:
             raise RqfastError("close() from rqfast's own loop thread would wait for itself; use another thread")
         self._short_way.step_aside()
+        for claim in list(self._claiming):
+            # This is a signal handler inside a claim. After it, nothing could return or settle the lease.
+            if claim.thread == get_ident() and self._claiming.pop(claim, False):
+                self._thread.call_soon(claim.drop)
         self._close_on_loop()
 
     def _close_on_loop(self) -> None:

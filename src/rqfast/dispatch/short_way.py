@@ -12,6 +12,7 @@ from ..backends.base import Backend, LoneRequest
 from ..errors import Closed
 from .batch_sender import BatchSender
 from .claims.loop_claims import LoopClaims
+from .claims.thread_claim import CLOSED
 from .threads.loop_thread import LoopThread
 
 
@@ -38,14 +39,14 @@ class ShortWay:
             if reply is not None and _is_usual(summary := self._backend.resolve(request.batch, reply)):
                 self._claims.learn(request.batch, summary)
             elif has_begun:
-                self._to_loop(self._take_over, request, call)
+                self._to_loop(self._take_over, request)
                 self._thread.wait(slot)
             self.sending.pop(thread, None)
         except BaseException as error:
             if error is not slot.error:
                 slot.abandon()
                 request.on_interrupt()
-                self._to_loop(self._take_over, request, call)
+                self._to_loop(self._take_over, request)
             self.sending.pop(thread, None)
             raise
         return has_begun
@@ -58,7 +59,7 @@ class ShortWay:
     def step_aside(self) -> None:
         """Let the loop finish this thread's request, because a signal handler has begun another call inside it."""
         if (request := self.sending.pop(get_ident(), None)) is not None:
-            self._to_loop(self._end_copy, request)
+            self._to_loop(self._take_over, request)
 
     def _to_loop(self, work: Callable[..., object], *arguments: object) -> None:
         # The thread's next call must not overtake this work.
@@ -68,21 +69,17 @@ class ShortWay:
 
     # -- on the loop ----------------------------------------------------------------------------------------
 
-    def _end_copy(self, request: LoneRequest) -> None:
+    def _take_over(self, request: LoneRequest) -> None:
+        """Do what is left of a call, wherever its thread has stopped. This can run several times."""
         self._sender.recall()
         request.end_copy()
-
-    def _take_over(self, request: LoneRequest, call: Operation) -> None:
-        """Do what is left of a call, wherever its thread has stopped. After an interrupt, this can run twice."""
-        self._end_copy(request)
         if request.is_on_loop or request.reply is None:
             return
         request.is_on_loop = True
         if self._sender.closed:
-            call.reject(Closed("this transport was closed while a claim was in flight"))
+            request.batch.reject_claims(Closed(CLOSED))
         if not self._sender.stopped:
-            batch = request.batch
-            self._sender.after_commit(batch, batch.outcome or self._backend.resolve(batch, request.reply))
+            self._sender.after_commit(request.batch, self._backend.resolve(request.batch, request.reply))
             self._sender.send_next()
 
 
