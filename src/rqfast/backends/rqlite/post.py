@@ -129,7 +129,18 @@ class Post:
             self._write(self._connection, endpoint)
         if self._turn is not None:
             await self._turn.wait()
-        protocol = self._connection.protocol
+        message = await self._read(self._connection)
+        if self.is_piped and message.code != 200:
+            # A proxy may have mangled the request. A copy on its own connection gets the true answer.
+            raise aiohttp.ClientPayloadError(f"HTTP {message.code} for a pipelined request")
+        self._reply = http_reply(self.node, message.code, message.headers, b"".join(self._pieces))
+        self._reply.seconds = time.monotonic() - self._head_at
+        self.close()
+        return self._reply
+
+    async def _read(self, connection: Connection) -> RawResponseMessage:
+        """Read the rest of the reply, and return its head."""
+        protocol = connection.protocol
         if protocol is None:
             raise aiohttp.ServerDisconnectedError
         try:
@@ -149,13 +160,7 @@ class Post:
             if protocol.transport is not None:
                 raise
             raise aiohttp.ClientPayloadError("the connection ended inside the body of the reply") from error
-        if self.is_piped and message.code != 200:
-            # A proxy may have mangled the request. A copy on its own connection gets the true answer.
-            raise aiohttp.ClientPayloadError(f"HTTP {message.code} for a pipelined request")
-        self._reply = http_reply(self.node, message.code, message.headers, b"".join(self._pieces))
-        self._reply.seconds = time.monotonic() - self._head_at
-        self.close()
-        return self._reply
+        return message
 
     def _join(self) -> Connection | None:
         """Take the place behind the other request, and return its connection."""
