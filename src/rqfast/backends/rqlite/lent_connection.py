@@ -15,7 +15,6 @@ from inspect import isbuiltin
 from typing import Any
 
 import aiohttp
-from aiohttp.http import HttpProcessingError, HttpResponseParser, RawResponseMessage
 
 from .connector import CONNECT_TIMEOUT, peer_of
 from .http import REQUEST_TIMEOUT
@@ -73,7 +72,7 @@ class LentConnection:
         self._late_at = 0.0
         self._user: LentPost | None = None
         protocol: Any = _NoFlowControl()
-        self._parser = HttpResponseParser(
+        self._parser = aiohttp.http.HttpResponseParser(
             protocol, asyncio.get_running_loop(), READ_SIZE, read_until_eof=True, auto_decompress=False
         )
         _open.add(sock)
@@ -102,7 +101,7 @@ class LentConnection:
         try:
             self._user = post
             return self._exchange(post, body, poll, on_late)
-        except HttpProcessingError as error:
+        except aiohttp.http.HttpProcessingError as error:
             return invalid_http(error)
         except aiohttp.ClientError as error:
             return error
@@ -120,7 +119,7 @@ class LentConnection:
         self.socket.sendall(self.endpoint.encode(body))
         self.used_at = head_at = time.monotonic()
         self._late_at = head_at + LATE
-        response: tuple[RawResponseMessage, aiohttp.StreamReader] | None = None
+        response: tuple[aiohttp.http.RawResponseMessage, aiohttp.StreamReader] | None = None
         while response is None or not response[1].is_eof():
             if not (data := self._receive(poll, on_late)):
                 self._is_closed = True
