@@ -81,7 +81,7 @@ class Backend(RqliteBackend):
         super().__init__(TransportOptions(hub=hub), nodes, False, None, None, timeout, timeout)
         self.world = world
         self._client.new_post = lambda *request: Post(self._post, *request)
-        self._client._endpoint = lambda _: None
+        self._client.endpoint = lambda _: None
         # When this process finds a leader again.
         self._leader_at = 0.0
         # Cleared while the process hangs. A dead process hangs forever.

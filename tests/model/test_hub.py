@@ -33,7 +33,8 @@ FIRST_SEEDS = {
     "lost settlements stay in the first lane": 131,
     "a hub forgets that a copy is in flight": 7,
     "a hub trusts the refusal of one of two copies": 13,
-    "a number is reused after a timeout": 2,
+    "a client forgets that a copy is in flight": 3,
+    "a number is reused after a timeout": 3,
     "a number is skipped after a timeout": 1,
     "all claims share one token": 6,
 }
