@@ -11,7 +11,7 @@
 #                an admin operation       again with each step                the same
 #                a claim                  again with each request             the same, but no message instead of
 #                                                                             `Unavailable` if its `ack=` was applied
-#                an unclaim               on closing, or if a file is locked  nobody is told, and the lease runs out
+#                an unclaim               on closing, or if a file is locked  no error, and the lease expires
 #                a call of a stream       never                               `Outgoing` gives it up after an outage
 # wait_until     a claim                  when the call is made               the next empty poll returns no message
 # call_deadline  a claim on an event      at the end of its wait              it is the `deadline` of a request after a

@@ -280,7 +280,7 @@ cdef class Program(StatementList):
     # -- the result ---------------------------------------------------------------------------------------
 
     def full_form(self):
-        """Return a program for the same request that handles every case. Only that of a `LoneProgram` is another."""
+        """Return a program for the same request that handles every case. Only `LoneProgram` overrides this."""
         return self
 
     cdef Py_ssize_t _slot_count(self) noexcept:

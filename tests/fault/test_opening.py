@@ -174,6 +174,15 @@ def test_a_dropped_view_stops_claims_and_takes_no_message(q: FaultyQueue, view_n
     assert view.publish(GROUP, 1) == rows(q)[-1][0]
 
 
+@pytest.mark.parametrize("view_name", ["any", "leasing", "taken", "claiming", "granted"])
+def test_a_lone_claim_works_if_only_one_of_its_forms_has_lost_a_view(q: FaultyQueue, view_name: str) -> None:
+    view = q.open()
+    view.publish(GROUP, 0)
+    q.execute(f"DROP VIEW {q.table(view_name)}")
+    lease = view.claim("w")
+    assert rows(q, "seq, locked_by, attempts") == [(lease.seq, lease.token, 1)]
+
+
 def test_another_client_is_not_disturbed_by_one_that_cannot_open(q: FaultyQueue) -> None:
     view = q.open()
     view.publish(GROUP, 1)

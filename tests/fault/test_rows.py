@@ -66,8 +66,10 @@ def answers_at_once(q: QueueUnderTest, proxy: Proxy, call: Call) -> None:
         if "error" not in results[-1]:
             assert len(sent) == len(results)
             assert ["RETURNING " in text for text, *_ in sent] == ["columns" in result for result in results]
-            if len(sent) == 1 and call.name in ("ack", "nack", "nack with delay"):
-                continue  # These succeed or fail whole, so they need no row.
+            if sent[-1][0].startswith(tuple(f"INSERT INTO {q.table(view)} " for view in ("finishing", "nacking"))):
+                # These two return no row. As the only statement of a request, they succeed or fail whole.
+                assert len(sent) == 1
+                continue
             # A publish that follows another one needs only its seq.
             assert "values" in results[-1] or (call.name == "next publish" and results[0]["last_insert_id"] == answer)
 

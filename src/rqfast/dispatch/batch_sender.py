@@ -31,6 +31,7 @@ from .._core import (
 from ..backends.base import Backend, Lane, Loan, LoneRequest
 from ..call_future import BatchedFuture, cancel_tasks
 from ..errors import Closed, OutcomeUnknown, RqfastError, Unavailable, Undecided
+from .claims.loop_claims import CLOSED
 from .deadlines import Deadlines
 from .producers.outgoing import RETRY_DELAY, Outgoing
 from .producers.publish_soon_async import TaskOutgoing
@@ -420,7 +421,7 @@ class BatchSender:
         await cancel_tasks(self._upkeep)
         self.drain_until = min(self.drain_until, time.monotonic() + timeout)
         for batch in self._in_flight:
-            batch.reject_claims(Closed("this transport was closed while a claim was in flight"))
+            batch.reject_claims(Closed(CLOSED))
         if self._opening is not None:
             self._drain_unless(lambda operation: operation.is_wanted)
             if not self._batcher.waiting():

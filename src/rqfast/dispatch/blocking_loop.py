@@ -31,7 +31,8 @@ from ..errors import Closed, RqfastError, Unavailable
 from ..options import TransportOptions
 from ..sql import Statements
 from .async_dispatcher import DRAIN_TIMEOUT, Dispatcher
-from .claims.thread_claim import CLOSED, ThreadClaim
+from .claims.loop_claims import CLOSED
+from .claims.thread_claim import ThreadClaim
 from .combined_results import OnLost
 from .producers.outgoing import Steps
 from .producers.publish_many import LINGER
@@ -75,7 +76,7 @@ class BlockingLoopDispatcher:
         self._inbound: deque[tuple[Callable[[Any], None], Any, Sequence[Operation]] | list[Publish]] = deque()
         self.outgoing: ThreadOutgoing = ThreadOutgoing(self._options, backend.outage_timeout, self.name)
         self.outgoing.on_result = self._schedule_delivery
-        # Whoever pops a claim decides about its leases: its own call, or a `close` inside that call.
+        # The claims in progress. If `close` removes one before its own call does, it returns the leases.
         self._claiming: dict[ThreadClaim, bool] = {}
         self._wake = Wake()
         self._wake.has_begun = True
@@ -251,7 +252,7 @@ class BlockingLoopDispatcher:
         claims, slot = self._dispatcher.claims, new_slot()
         call.future = slot
         claim = ThreadClaim(claims, call, slot, None if on_lost is None else [])
-        # Other acks need the results of several calls, or a second claim.
+        # Several acks need the loop. So does `on_lost`, because a second claim follows a lost lease.
         is_one_call = not acks or (len(acks) == 1 and on_lost is None)
         try:
             self._claiming[claim] = True

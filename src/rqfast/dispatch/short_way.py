@@ -11,8 +11,7 @@ from .._core import BlockingResult, Operation, ReplySummary
 from ..backends.base import Backend, LoneRequest
 from ..errors import Closed
 from .batch_sender import BatchSender
-from .claims.loop_claims import LoopClaims
-from .claims.thread_claim import CLOSED
+from .claims.loop_claims import CLOSED, LoopClaims
 from .threads.loop_thread import LoopThread
 
 

@@ -84,7 +84,7 @@ class Lane:
         """Return the body of a copy and the names of its statements. It needs the lane and number that it `follows`."""
         if follows is None and number == self.number + 1:
             return encode_program(program.statements(self.clock.now())), program.names
-        # If the statement of a lone call failed behind another one, v8 would commit that.
+        # If the statement of a lone call failed, v8 would still commit `lane_follow` before it.
         program = program.full_form()
         statements = program.statements(self.clock.now())
         follow = [self.statements.queue[FOLLOW], self.name, self.number, number, *(follows or (self.name, self.number))]

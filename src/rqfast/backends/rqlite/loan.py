@@ -115,7 +115,7 @@ class Loan:
 
     def recall(self) -> LoneRequest | None:
         held: LoneRequest | int = self.holder.take()
-        # Not `record`: the last request may be hours ago.
+        # `Lane.record` would mark the lane's row as just written, but the last request may be hours ago.
         self._lane.number = self._lane.spent = held if isinstance(held, int) else held.last
         return None if isinstance(held, int) else held
 

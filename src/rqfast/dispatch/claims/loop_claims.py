@@ -33,6 +33,8 @@ from .claim_steps import ClaimSteps, extended, extensions
 from .timers import Timers
 from .waiting_claims import WaitingClaims
 
+CLOSED = "this transport was closed while a claim was in flight"
+
 
 class LoopClaims:
     """The claims of one dispatcher. See `ClaimWork`."""
@@ -191,7 +193,7 @@ class LoopClaims:
         try:
             accepted = await _are_accepted(extending)
         except BaseException:
-            claim.reject(Closed("this transport was closed while a claim was in flight"))
+            claim.reject(Closed(CLOSED))
             raise
         finally:
             self.refreshing.discard(claim)

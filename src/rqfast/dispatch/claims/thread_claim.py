@@ -6,9 +6,7 @@ from threading import get_ident
 
 from ..._core import BlockingResult, Claim, ClaimFuture, Settlement
 from ...errors import Closed
-from .loop_claims import LoopClaims
-
-CLOSED = "this transport was closed while a claim was in flight"
+from .loop_claims import CLOSED, LoopClaims
 
 
 class ThreadClaim:
