@@ -11,15 +11,18 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.contract.at_line import run_at_each_line
+from tests.contract.at_line import run_at_each_line, run_at_line
 from tests.contract.interrupted import HAS_TIMER, HUNG_SECONDS, STREAM, Report, run_interrupted
 from tests.support.backends import ENGINES
+from tests.support.cluster import wait_until
 from tests.support.processes import CONTEXT, join_all
 from tests.support.views import Queue, View, queue_name
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not HAS_TIMER, reason="Windows has no setitimer")]
 
 SECONDS = 2.0
+# On its last lines, a claim only hands its lease to the caller. After Ctrl-C there, the lease has to expire.
+LAST_LINES = 20
 
 
 @pytest.fixture(params=["embedded", pytest.param("one node", marks=pytest.mark.cluster("one node"))])
@@ -92,6 +95,10 @@ def test_an_iterable_that_is_interrupted(sq: Queue, place: int) -> None:
         assert len(events) <= place // 2 + 2
 
 
+def interrupt() -> None:
+    raise KeyboardInterrupt
+
+
 CALLS: dict[str, Callable[[View], object]] = {
     "publish": lambda view: view.publish("g", 1),
     "publish_soon": lambda view: view.publish_soon("g", 1),
@@ -113,9 +120,6 @@ def test_an_interrupt_at_any_line(tmp_path: Path, name: str) -> None:
             with contextlib.suppress(KeyboardInterrupt):
                 CALLS[name](view)
 
-        def interrupt() -> None:
-            raise KeyboardInterrupt
-
         confirmed = []
         for line in run_at_each_line(interrupted, interrupt):
             confirmed.append(view.publish("after", line))
@@ -132,3 +136,20 @@ def test_an_interrupt_at_any_line(tmp_path: Path, name: str) -> None:
         assert len(set(claimed)) == len(claimed)
         assert set(confirmed) <= set(claimed)
         assert view.stats().messages == 0
+
+
+def test_an_interrupted_claim_returns_its_message_without_another_call(tmp_path):
+    path = str(tmp_path / "queue.db")
+    with rqfast.connect(path, synchronous="OFF") as queue, rqfast.connect(path) as other:
+        queue.publish_many((f"group {n}", n) for n in range(5000))
+
+        def lines_of_a_claim():
+            return len(list(run_at_each_line(lambda: queue.claim("counted", 3600), bool)))
+
+        lines = min(lines_of_a_claim() for _ in range(3))
+        held = other.stats().running
+        assert lines > 5 * LAST_LINES
+        for line in range(lines - LAST_LINES):
+            with pytest.raises(KeyboardInterrupt):
+                run_at_line(line, lambda: queue.claim("interrupted", 3600), interrupt)
+            wait_until(f"the message of line {line}", lambda: other.stats().running == held)

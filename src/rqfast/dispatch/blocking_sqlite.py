@@ -446,6 +446,10 @@ class BlockingSqliteDispatcher:
         if leases:
             self._arrived.extend([unclaim(lease) for lease in one_per_run(leases)])
             self._write_lock.run(self._run_batch)
+        elif self._is_waited_for() and not self.closed:
+            # The claim may have committed. Only the next batch finds its leases, and the caller may run none.
+            with suppress(RuntimeError):
+                self._runner.want()
 
     def _run_timers(self) -> None:
         self._is_timer_due = False
