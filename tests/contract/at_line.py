@@ -12,6 +12,13 @@ from typing import Any
 import rqfast
 
 PACKAGE = str(Path(rqfast.__file__).parent)
+# On its last lines, a claim only hands its lease to the caller. After Ctrl-C there, the lease has to expire.
+LAST_LINES = 20
+
+
+def interrupt() -> None:
+    """Do what Ctrl-C does."""
+    raise KeyboardInterrupt
 
 
 def run_at_line(number: int, call: Callable[[], object], inside: Callable[[], object]) -> bool:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.contract.at_line import run_at_each_line, run_at_line
+from tests.contract.at_line import LAST_LINES, interrupt, run_at_each_line, run_at_line
 from tests.contract.interrupted import HAS_TIMER, HUNG_SECONDS, STREAM, Report, run_interrupted
 from tests.support.backends import ENGINES
 from tests.support.cluster import wait_until
@@ -21,8 +21,6 @@ from tests.support.views import Queue, View, queue_name
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not HAS_TIMER, reason="Windows has no setitimer")]
 
 SECONDS = 2.0
-# On its last lines, a claim only hands its lease to the caller. After Ctrl-C there, the lease has to expire.
-LAST_LINES = 20
 
 
 @pytest.fixture(params=["embedded", pytest.param("one node", marks=pytest.mark.cluster("one node"))])
@@ -93,10 +91,6 @@ def test_an_iterable_that_is_interrupted(sq: Queue, place: int) -> None:
         events = [int(event) for (event,) in rows]
         assert events == [*range(len(events) - 1), 100]
         assert len(events) <= place // 2 + 2
-
-
-def interrupt() -> None:
-    raise KeyboardInterrupt
 
 
 CALLS: dict[str, Callable[[View], object]] = {

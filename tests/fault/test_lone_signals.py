@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import rqfast
-from tests.contract.at_line import run_at_line
+from tests.contract.at_line import LAST_LINES, interrupt, run_at_line
 from tests.fault.calls import GROUP, Call, empty
 from tests.fault.faults import removed
 from tests.fault.lone import (
@@ -37,9 +37,6 @@ from tests.support.selection import size
 from tests.support.views import View
 
 pytestmark = [pytest.mark.slow, needs_short_way]
-
-# On its last lines, a claim only hands its lease to the caller. After Ctrl-C there, the lease has to expire.
-LAST_LINES = 20
 
 
 @pytest.fixture(autouse=True)
@@ -91,10 +88,6 @@ def signal_at(rule: Rule, number: int) -> None:
     """Send a signal to this thread once a request has met the rule."""
     caller = threading.get_ident()
     in_thread(lambda: rule.wait() and signal.pthread_kill(caller, number))
-
-
-def interrupt() -> None:
-    raise KeyboardInterrupt
 
 
 @each_lone_call
