@@ -177,7 +177,7 @@ def test_a_table_that_goes_while_the_queue_is_open_never_passes_for_success(q: Q
     # In a file, a plain publish or ack needs no lane.
     with pytest.raises(SchemaError):
         view.publish("g", 2, rank=1)
-    with pytest.raises(SchemaError):
+    with pytest.raises(SchemaError, match="dropped or changed" if q.url.startswith("http") else "no such table"):
         view.nack(lease)
 
 

@@ -220,8 +220,8 @@ def _of_slots(errors: list[tuple[int, str]], node: str, statements: list[str], l
     if any(known in text for known in _SCHEMA) and not is_users_statement(name):
         return _fatal(
             SchemaError(
-                f"{node}: {text} ({name}): the queue's tables were changed while this client was using them; {became}; "
-                "run `rqfast schema check`"
+                f"{node}: {text} ({name}): the queue's tables were dropped or changed while this client used them; "
+                f"{became}; run `rqfast schema check`"
             ),
             is_partial,
         )
