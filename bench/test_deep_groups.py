@@ -56,7 +56,7 @@ def test_batches(comparison: Comparison, server: Server, report: Report, sizes: 
     program = Program(deep_groups.consume_batches, MESSAGES, {"batch": BATCH, "run": BATCH}, BATCH_GROUPS)
     sides = {"new": partial(program.run, server, sizes), "redis": partial(on_redis, reader, server, sizes, report)}
     with comparison.of(sides):
-        what = f"events of 200 bytes: a worker with `batch={BATCH}, run={BATCH}`, {BATCH_GROUPS} groups"
+        what = f"a worker with `batch={BATCH}, run={BATCH}`, {BATCH_GROUPS} groups"
         comparison.add_program(what, "new")
         against = f"{RedisStreams.name}, {BATCH} at once"
         comparison.add("peers", what, "new", "redis", against, BATCH_GOALS.get(server.nodes))

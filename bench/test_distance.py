@@ -35,7 +35,7 @@ CASES = {
     "resume_small": ("`resume=`, 1,000 groups", Program(single.publish_many, 200_000, RESUME), (1, 1.4, 2.5)),
     "resume_1KB": (
         "`resume=`, events of 1 KB",
-        Program(distance.publish_orders, 30_000, {"size": 1000, **RESUME}),
+        Program(single.publish_many, 30_000, RESUME, size=1000),
         (1, 1.7, 3.5),
     ),
     "many_groups": ("`publish_many`, 1,000 groups", Program(single.publish_many, 200_000), (0.9, 0.9, 1.4)),

@@ -19,12 +19,12 @@ import pytest
 
 import rqfast
 
+from .harness.events import PREFIX
 from .harness.machine import on_all_cores
 from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .programs import waiting
-from .programs.job import PREFIX
 from .programs.workers import INBOX, TABLE
 
 pytestmark = [pytest.mark.only(0), pytest.mark.timeout(300)]

@@ -38,7 +38,7 @@ CASES = {
     "4KB-plain": Case("4 KB events", 15_000, 4 << 10, (1, 1)),
     "4KB-keys": Case("4 KB events with a key and a dedup id", 8000, 4 << 10, (1, 1), keys=True),
     "1KB": Case("1 KB events", 40_000, 1200, (NO_WORSE, NO_WORSE)),
-    "small": Case("events of 200 bytes", 100_000, 200, (NO_WORSE, NO_WORSE)),
+    "small": Case("events of 300 bytes", 100_000, 300, (NO_WORSE, NO_WORSE)),
 }
 
 
@@ -47,8 +47,8 @@ def test_large_events(comparison: Comparison, server: Server, sizes: Sizes, olde
     case = CASES[name]
 
     def program(**options: bool) -> Program:
-        load = {"size": case.size, "keys": case.keys}
-        return Program(orders.consume_after_publish_many, case.messages, load | options)
+        load = {"keys": case.keys}
+        return Program(orders.consume_after_publish_many, case.messages, load | options, size=case.size)
 
     sides = {
         "new": partial(program(compress=case.compress).run, server, sizes),

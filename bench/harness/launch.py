@@ -16,11 +16,11 @@ from typing import Any
 
 import rqfast
 
-from ..programs.job import PREFIX
+from .events import SIZE
 from .measure import Cost, measured
 from .servers import Server
 from .sizes import Sizes
-from .workload import TEXT, Work, check_published, check_worked
+from .workload import Work, check_published, check_worked
 
 ROOT = Path(__file__).parents[2]
 CURRENT = Path(rqfast.__file__).parents[1]
@@ -34,7 +34,8 @@ class Program:
     Attributes:
         function: its name begins with "publish" or "consume", which decides how a round is checked.
         messages: how many it gets in a normal run on one node.
-        size: the length of the text in each event.
+        groups: None gives each message a new group.
+        size: the bytes of each event.
         legacy: it uses the pure-Python transport, which needs the leader's address.
         drains: it leaves the queue empty.
     """
@@ -42,16 +43,17 @@ class Program:
     function: Callable[..., Any]
     messages: int
     options: dict[str, Any] = field(default_factory=dict)
-    groups: int = 1000
-    size: int = len(TEXT)
+    groups: int | None = 1000
+    size: int = SIZE
     legacy: bool = False
     drains: bool = True
 
     def run(self, server: Server, sizes: Sizes, source: Path = CURRENT) -> Cost:
         """Run it on a new default queue, with the rqfast in the folder `source`."""
-        work = Work(sizes.scaled(self.messages, server.nodes), self.groups)
+        messages = sizes.scaled(self.messages, server.nodes)
+        work = Work(messages, self.groups or messages)
         server.drop(None)
-        job = [server.leader_url if self.legacy else server.url, *work, self.size]
+        job = [server.leader_url if self.legacy else server.url, messages, work.groups, self.size]
         arguments = [self.function.__module__, self.function.__name__, json.dumps(job), json.dumps(self.options)]
         with _process(arguments, source) as process:
             assert process.stdin and process.stdout
@@ -66,8 +68,7 @@ class Program:
         if self.function.__name__.startswith("publish"):
             check_published(server, None, work)
         else:
-            done = ((group.replace(PREFIX, "g"), n) for group, n in result["done"])
-            check_worked(server, None, work, done, self.drains)
+            check_worked(server, None, work, result["done"], self.drains)
         return cost
 
 

@@ -1,40 +1,21 @@
-"""The messages that all sides use, and checks that none was lost, duplicated or out of order."""
+"""Fill a queue with `Work`, and check that no message was lost, duplicated or out of order."""
 
 from __future__ import annotations
 
 import uuid
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
-from typing import NamedTuple
 
 from rqfast import connect
 from rqfast.sql import Statements
 
+from .events import Work
 from .servers import Server
 
 TEXT = "x" * 40
 VISIBILITY = 600.0
 # The default lease holder for hand-written clients.
 HOLDER = "bench"
-
-
-class Work(NamedTuple):
-    """Messages that are spread evenly over groups."""
-
-    messages: int
-    groups: int
-
-    def group(self, n: int) -> str:
-        """The group of message n."""
-        return f"g{n % self.groups}"
-
-    def event(self, n: int) -> dict[str, object]:
-        """The event of message n, about 60 bytes."""
-        return {"number": n, "text": TEXT}
-
-    def rows(self) -> Iterator[tuple[str, dict[str, object]]]:
-        """All messages, as `publish_many` takes them."""
-        return ((self.group(n), self.event(n)) for n in range(self.messages))
 
 
 @contextmanager
@@ -79,5 +60,6 @@ def check_worked(
     of_group: dict[str, list[int]] = {}
     for group, number in done:
         of_group.setdefault(group, []).append(number)
-    expected = {f"g{k}": list(range(k, work.messages, work.groups)) for k in range(min(work.groups, work.messages))}
+    used = range(min(work.groups, work.messages))
+    expected = {work.group(k): list(range(k, work.messages, work.groups)) for k in used}
     assert of_group == expected, "a message was lost, doubled or out of order"

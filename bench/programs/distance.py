@@ -9,17 +9,9 @@ from typing import Any
 
 import rqfast
 
-from .job import PREFIX, TEXTS, Job
-from .orders import orders
+from ..harness.events import PREFIX
+from .job import Job
 from .workers import CAP
-
-
-def publish_orders(job: Job, size: int, **options: Any) -> None:
-    """Publish orders of about `size` bytes in one call."""
-    events = orders(size, TEXTS)
-    rows = ((f"{PREFIX}{n % job.groups}", {"number": n, **events[n % TEXTS]}) for n in range(job.messages))
-    with rqfast.connect(job.url) as queue, job.timed():
-        queue.publish_many(rows, **options)
 
 
 async def publish_at_random(job: Job, rate: float) -> None:

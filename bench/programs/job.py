@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
-import base64
 import json
-import random
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
 
 import rqfast
 
-PREFIX = "customer-"
-TEXTS = 1009
+from ..harness.events import Work
 
 
-class Job:
+class Job(Work):
     """The messages of a round, and what the program did with them.
 
     Attributes:
@@ -28,20 +24,13 @@ class Job:
     """
 
     def __init__(self, url: str, messages: int, groups: int, size: int) -> None:
-        self.url, self.messages, self.groups = url, messages, groups
+        super().__init__(messages, groups, size)
+        self.url = url
         self.done: list[tuple[str, int]] = []
         self.latencies: list[float] = []
         self.seconds = 0.0
         self.cpu: float | None = None
         self.imported: int | None = None
-        # rqlite may compress a request, so equal texts would make large events look cheap.
-        source = random.Random(0)
-        self._texts = [base64.b64encode(source.randbytes(size)).decode()[:size] for _ in range(min(TEXTS, messages))]
-
-    def rows(self, first: int = 0, step: int = 1) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Yield groups and events."""
-        for n in range(first, self.messages, step):
-            yield f"{PREFIX}{n % self.groups}", {"number": n, "text": self._texts[n % TEXTS]}
 
     def fill(self) -> None:
         """Publish all messages."""

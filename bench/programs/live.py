@@ -12,7 +12,8 @@ from typing import Any
 
 import rqfast
 
-from .job import PREFIX, Job
+from ..harness.events import PREFIX
+from .job import Job
 from .workers import CAP
 
 # How long the other processes have to start and to reach their pace, in seconds.

@@ -9,7 +9,8 @@ from typing import Any
 
 import rqfast
 
-from .job import PREFIX, Job
+from ..harness.events import PREFIX
+from .job import Job
 
 DELAY, BACKLOG = 0.005, 20
 

@@ -7,7 +7,8 @@ from typing import Any
 
 import rqfast
 
-from .job import PREFIX, Job
+from ..harness.events import PREFIX
+from .job import Job
 
 
 def publish(job: Job) -> None:

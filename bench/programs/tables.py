@@ -14,7 +14,8 @@ import pyarrow.parquet as pq
 
 import rqfast
 
-from .job import PREFIX, Job
+from ..harness.events import PREFIX
+from .job import Job
 
 
 def orders(rows: int, groups: int) -> Any:

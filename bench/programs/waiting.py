@@ -9,7 +9,7 @@ from typing import Any
 
 import rqfast
 
-from .job import PREFIX
+from ..harness.events import PREFIX
 from .workers import CAP, INBOX
 
 Handle = Callable[[Any], None]

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import time
+from itertools import islice
 from typing import Any
+
+import orjson
 
 import rqfast
 
-from .job import PREFIX, Job
+from ..harness.events import PREFIX
+from .job import Job
 
 CAP: dict[str, Any] = {"max_attempts": 5, "dead_letter": True}
 TABLE = [
@@ -26,10 +30,8 @@ INBOX = rqfast.Inbox.describe(
     token="token",
     payload="payload",
 )
-FILL = """
-WITH RECURSIVE numbers(n) AS (SELECT 0 UNION ALL SELECT n+1 FROM numbers WHERE n+1<?)
-INSERT INTO jobs(target, payload) SELECT ?||(n%?), json_object('number', n) FROM numbers
-"""
+FILL = "INSERT INTO jobs(target, payload) SELECT value->>0, value->1 FROM json_each(?) ORDER BY key"
+FILL_ROWS = 1000
 
 
 def _work(job: Job, worker: rqfast.Worker, is_plain: bool = False, seconds: float = 0.0, **options: Any) -> None:
@@ -60,7 +62,7 @@ def consume(job: Job, is_plain: bool = False, seconds: float = 0.0) -> None:
 def consume_first(job: Job, is_plain: bool = False) -> None:
     """Handle the first messages of a queue that has one in each group."""
     with rqfast.connect(job.url) as queue:
-        queue.publish_many((f"{PREFIX}{n}", {"number": n, "text": "x" * 40}) for n in range(job.groups))
+        queue.publish_many((job.group(n), job.event(n)) for n in range(job.groups))
         # This finds nothing, but creates the index of the prefix. That happens once in the life of a queue.
         queue.claim(prefix=PREFIX, min_priority=4)
     _work(job, rqfast.Worker(job.url), is_plain, prefix=PREFIX, **CAP)
@@ -71,7 +73,9 @@ def consume_rows(job: Job) -> None:
     with rqfast.connect(job.url) as queue:
         for statement in TABLE:
             rqfast.Database(queue).execute(statement)
-        rqfast.Database(queue).execute(FILL, job.messages, PREFIX, job.groups)
+        rows = job.rows()
+        while piece := list(islice(rows, FILL_ROWS)):
+            rqfast.Database(queue).execute(FILL, orjson.dumps(piece).decode())
     _work(job, rqfast.Worker(job.url), source=INBOX, max_attempts=5, dead_letter="failed")
 
 
