@@ -221,7 +221,7 @@ def new_queue() -> Iterator[tuple[rqfast.Transport[Any], Exchange]]:
 
 def heads_of(work: Work) -> Rows:
     """Return the messages in a group each, because a claim takes one message of a group."""
-    return list(work._replace(groups=work.messages).rows())
+    return list(Work(work.messages, work.messages).rows())
 
 
 def publish_row(side: str, work: Work) -> Timed:
