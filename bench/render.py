@@ -47,8 +47,6 @@ GROUPS = {
     "idle": "Waiting for messages",
     "sizing": "Disk, memory and failover",
     "core": "Client CPU",
-    "publish": "Publish against the server's ceiling",
-    "claim+ack": "Claim and acknowledge against the server's ceiling",
     "harel": "harel on rqfast",
     "depth": "Depth of the queue",
     "parked": "Behind groups that cannot be claimed",
@@ -71,14 +69,11 @@ NOTES = {
     "That row compares times.",
     "core": "The *floor* is what the event loop needs to await a future. The *coalescer* (`bench/sides/coalescer.py`) "
     "batches publishes,\nwithout checks, retries or timeouts.",
-    "publish": "*raw* (`bench/sides/raw.py`) sends ready-made requests over plain sockets. *httpx* is the pure-Python "
-    "transport with tasks.",
 }
 # The runs of bench/disk.py take as long as all others together, so their results are kept as text.
 NODE_DISK = Path(__file__).with_name("disk.md").read_text(encoding="utf-8").strip()
 # The axes of each kind of chart, and the factor for its values.
 CHARTS = {
-    "throughput": ("calls in flight", "messages per second", 1.0),
     "claim_seconds": ("messages in the queue", "median time of a claim, ms", 1e3),
 }
 

@@ -1,62 +1,22 @@
-"""Group subscriptions: a worker compared with a hand-written loop, and claims from a user table."""
+"""Group subscriptions: claims from a large user table."""
 
 from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack
-from typing import Any
 
 import pytest
 
-from .harness.best import Best
 from .harness.claims import add_claims, repeated
-from .harness.compare import RQFAST, add_rates, rounds_of
-from .harness.measure import Cost
 from .harness.report import Report
 from .harness.servers import Server
 from .harness.sizes import Sizes
-from .harness.workload import Work, fill, queue_on
-from .sides import ours, plain, subscribed
+from .harness.workload import Work, queue_on
+from .sides import subscribed
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
-OWN_LOOP = "own loop"
 A_GROUP = 10
-
-
-@pytest.mark.parametrize(("concurrency", "groups"), [(64, 1000), (1024, 4000)])
-def test_worker(
-    server: Server,
-    report: Report,
-    best: Best,
-    sizes: Sizes,
-    rounds: int,
-    concurrency: int,
-    groups: int,
-) -> None:
-    work = Work(sizes.worked if concurrency < 1000 else sizes.worked_wide, groups)
-
-    def filled(run: Any) -> Cost:
-        with queue_on(server) as queue:
-            fill(server, queue, work)
-            cost: Cost = run(server, queue, work, concurrency)
-            return cost
-
-    def hand_loop(callers: int) -> Cost:
-        return plain.claim_and_ack(server, max(sizes.plain_worked, callers), callers)
-
-    sides: dict[str, Any] = {
-        OWN_LOOP: lambda: filled(ours.claim_and_ack),
-        RQFAST: lambda: filled(subscribed.work_off),
-    }
-    goals: dict[str, float | None] = {OWN_LOOP: 0.85}
-    if concurrency < 1000:
-        pool = best.of(f"httpx claim {server.name}", plain.CALLERS, hand_loop)[0]
-        sides = {"httpx": lambda: hand_loop(pool), **sides}
-        goals["httpx"] = 85
-    costs = rounds_of(rounds, sides)
-    what = f"handler that does nothing, {concurrency:,} in flight, {groups:,} groups"
-    add_rates(report, "subscriptions", server, what, costs, goals)
 
 
 def test_rows_of_a_table(server: Server, report: Report, sizes: Sizes) -> None:

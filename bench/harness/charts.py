@@ -32,9 +32,9 @@ TOP = 92
 # The width and height of a panel with lines, and the room for the labels of its axis.
 PLOT, AXIS = 230, 52
 
-COLOURS = {"rqfast": "#1f5fa8", "bare": "#c77a1e", "httpx": "#7a7a7a"}
-MARKS = {"rqfast": "o", "bare": "s", "httpx": "^"}
-NAMES = {"rqfast": "rqfast", "bare": "bare aiohttp, one call a request", "httpx": "pure-Python transport (httpx)"}
+COLOURS = {"rqfast": "#1f5fa8", "httpx": "#7a7a7a"}
+MARKS = {"rqfast": "o", "httpx": "^"}
+NAMES = {"rqfast": "rqfast", "httpx": "pure-Python transport (httpx)"}
 
 Curve = Mapping[str, float]
 

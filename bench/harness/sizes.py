@@ -12,17 +12,11 @@ from typing import NamedTuple
 class Sizes(NamedTuple):
     """Numbers of messages and seconds."""
 
-    publishes: int = 300_000
-    bare_publishes: int = 2500
-    plain_publishes: int = 700
     many: int = 200_000
     memory: int = 10_000_000
     worked: int = 20_000
-    worked_wide: int = 60_000
     worked_alone: int = 400
     plain_alone: int = 120
-    bare_worked: int = 1500
-    plain_worked: int = 300
     pairs: int = 400
     depths: tuple[int, ...] = (1_000, 10_000, 100_000, 1_000_000)
     plain_depths: tuple[int, ...] = (1_000, 10_000, 100_000)
@@ -52,17 +46,11 @@ class Sizes(NamedTuple):
 
 NORMAL = Sizes()
 QUICK = Sizes(
-    publishes=5000,
-    bare_publishes=300,
-    plain_publishes=100,
     many=10_000,
     memory=50_000,
     worked=2000,
-    worked_wide=8000,
     worked_alone=50,
     plain_alone=20,
-    bare_worked=200,
-    plain_worked=60,
     pairs=40,
     depths=(1_000, 5_000),
     plain_depths=(1_000,),

@@ -34,7 +34,7 @@ def fill(server: Server, queue: str | None, work: Work) -> None:
         transport.publish_many(work.rows())
 
 
-def check_published(server: Server, queue: str | None, work: Work, *, in_order: bool = True) -> None:
+def check_published(server: Server, queue: str | None, work: Work) -> None:
     """Fail unless the queue has each message once and in order."""
     names = Statements(queue).names
     number = "event->>'number'"
@@ -42,12 +42,11 @@ def check_published(server: Server, queue: str | None, work: Work, *, in_order: 
         f'SELECT count(*), count(DISTINCT {number}), min({number}), max({number}) FROM "{names["messages"]}"'
     )[0]
     assert found == (work.messages, work.messages, 0, work.messages - 1), f"lost or doubled: {found} of {work}"
-    if in_order:
-        inverted = server.query(
-            f"SELECT count(*) FROM (SELECT {number} AS n, lag({number}) OVER (PARTITION BY group_id ORDER BY seq) AS p "
-            f'FROM "{names["messages"]}") WHERE n<=p'
-        )[0]
-        assert inverted == (0,), f"{inverted[0]} messages overtook another of their group"
+    inverted = server.query(
+        f"SELECT count(*) FROM (SELECT {number} AS n, lag({number}) OVER (PARTITION BY group_id ORDER BY seq) AS p "
+        f'FROM "{names["messages"]}") WHERE n<=p'
+    )[0]
+    assert inverted == (0,), f"{inverted[0]} messages overtook another of their group"
 
 
 def check_worked(
