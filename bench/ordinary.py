@@ -74,13 +74,6 @@ FAMILIES: dict[str, tuple[Program | tuple[Callable[[Server, int, int], Cost], in
     ),
     "publish-4KB": (
         Program(legacy.publish, 300, size=LARGE, legacy=True),
-        [
-            Case("events of 4 KB: `publish` in a blocking loop", Program(single.publish, 300, size=LARGE)),
-            Case("events of 4 KB: `publish_many`", Program(single.publish_many, 3000, size=LARGE)),
-        ],
-    ),
-    "consume-4KB": (
-        Program(legacy.consume, 80, size=LARGE, legacy=True),
-        [Case(f"events of 4 KB: {WORKER}", Program(single.consume_in_worker, 5000, size=LARGE))],
+        [Case("events of 4 KB: `publish` in a blocking loop", Program(single.publish, 300, size=LARGE))],
     ),
 }

@@ -13,11 +13,13 @@ from statistics import median
 
 from .harness import charts
 from .harness.compare import PER_SECOND
+from .harness.measure import Spread
 from .harness.report import Row, digits, spread_text
 from .harness.results import Results
 
 ROOT = Path(__file__).parents[1]
 START, END = "<!-- make bench writes this table -->", "<!-- end of the table -->"
+NOT_MEASURED = "This run did not measure them."
 PLACES = ("SQLite file", "1 node", "3 nodes", "dev server")
 # The programs in the README's table, and their titles there.
 README_ROWS = {
@@ -39,6 +41,7 @@ GROUPS = {
     "import": "Publishing a lot",
     "tables": "Publishing a lot",
     "own statements": "Calls with your own SQL",
+    "new groups": "A new group for each message",
     "limits": "Prefixes and limits in a large queue",
     "scale": "Prefixes and limits in a large queue",
     "looking": "Looking at a large queue, and many tenants",
@@ -63,6 +66,8 @@ NOTES = {
     "[The run](#the-run) lists\ntheir versions and settings, and what they lack.",
     "import": "The time of `rqfast publish` begins when the queue is open. Frames and tables are in memory before the "
     "time begins.",
+    "new groups": "The other groups each have one message that is not due. Rows are sorted by group, within the time "
+    "of `publish_many`.\nThe worker handles such an import afterwards.",
     "scale": "The worker's rates in this table begin with its first message.",
     "embedded": "The *bare INSERT* writes to a table without an index, with the same commits.",
     "latency": "The *bare POST* (`bench/sides/bare.py`) sends rqfast's statements over aiohttp. "
@@ -92,14 +97,15 @@ def write(results: Results, root: Path) -> None:
         charts.programs(folder / "programs.svg", programs, places_of(programs))
         chart = f"![{charts.TITLE}]({folder.name}/programs.svg)"
     template = Path(__file__).with_name("page.md").read_text(encoding="utf-8")
-    distant, live = ([row for row in rows if row.group == group] for group in ("distance", "live"))
-    rows = [row for row in rows if row not in distant + live]
+    distant, live, sized = ([row for row in rows if row.group == group] for group in ("distance", "live", "size"))
+    rows = [row for row in rows if row not in distant + live + sized]
     rates = by_round_trip("program, 10,000 groups", distant)
     if distant:
         charts.distance(folder / "distance.svg", distant)
         rates = f"![{charts.DISTANCE_TITLE}]({folder.name}/distance.svg)\n\n{rates}"
     page = template.format(
         chart=chart,
+        size=by_size(sized, folder),
         distance=rates,
         live=by_round_trip("load", live),
         programs=by_place(["program"], programs, lambda row: rounded(row.ours) + in_brackets(row)),
@@ -152,7 +158,16 @@ def by_round_trip(heading: str, rows: list[Row]) -> str:
         figures = " / ".join(rounded(side) for side in (row.ours, row.theirs) if side)
         lines.setdefault(row.what, {})[row.server] = figures + in_brackets(row)
     cells = ([what, *(of.get(place, "") for place in places)] for what, of in lines.items())
-    return table([heading, *(f"at {place}" for place in places)], cells) if rows else "This run did not measure them."
+    return table([heading, *(f"at {place}" for place in places)], cells) if rows else NOT_MEASURED
+
+
+def by_size(rows: list[Row], folder: Path) -> str:
+    """Draw the rates against the size of events. Return the chart's Markdown and a table."""
+    if not rows:
+        return NOT_MEASURED
+    charts.size(folder / "size.svg", rows, places_of(rows))
+    rates = by_place(["program, event"], rows, lambda row: f"{rounded(row.ours)} ±{Spread.of(row.ours).half:.0%}")
+    return f"![{charts.SIZE_TITLE}]({folder.name}/size.svg)\n\n{rates}"
 
 
 def headline(rows: list[Row]) -> str:
@@ -163,7 +178,7 @@ def headline(rows: list[Row]) -> str:
     for what, title in README_ROWS.items():
         if rates := {row.server: rounded(row.ours) + in_brackets(row) for row in programs if row.what == what}:
             lines.append([title, *(rates.get(place, "") for place in places)])
-    text = "Messages per second, in a file and on rqlite, with events of about 60 bytes."
+    text = "Messages per second, in a file and on rqlite, with nested events of about 300 bytes."
     if any(row.ratio for row in programs):
         text += " In brackets is the ratio to the\n[pure-Python transport](docs/moving-over.md) that rqfast replaces."
     if weakest := weakest_of([row for row in rows if row.server in places]):

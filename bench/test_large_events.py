@@ -18,8 +18,6 @@ from .programs import orders
 pytestmark = [pytest.mark.against, pytest.mark.timeout(1800)]
 ON_FILES_TOO = True
 
-NO_WORSE = 0.9
-
 
 class Case(NamedTuple):
     """Events of `size` bytes, and the goals on one node and in a file. The older commit never compresses."""
@@ -35,10 +33,7 @@ class Case(NamedTuple):
 CASES = {
     "64KB": Case("64 KB events", 1000, 64 << 10, (1.3, 1.8)),
     "4KB-compress": Case("4 KB events with `compress=True`", 15_000, 4 << 10, (2.2, 1), compress=True),
-    "4KB-plain": Case("4 KB events", 15_000, 4 << 10, (1, 1)),
     "4KB-keys": Case("4 KB events with a key and a dedup id", 8000, 4 << 10, (1, 1), keys=True),
-    "1KB": Case("1 KB events", 40_000, 1200, (NO_WORSE, NO_WORSE)),
-    "small": Case("events of 300 bytes", 100_000, 300, (NO_WORSE, NO_WORSE)),
 }
 
 

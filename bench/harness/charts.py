@@ -12,6 +12,7 @@ from .report import Row
 
 TITLE = "Messages per second of the ordinary programs, on a logarithmic scale"
 DISTANCE_TITLE = "Messages per second against the round-trip time, on a logarithmic scale"
+SIZE_TITLE = "Messages per second against the size of events, on logarithmic scales"
 # The chart has its own white card, so that it looks the same on a light and on a dark page.
 STYLE = """
   text { font: 13px "DejaVu Sans", Verdana, Arial, sans-serif; fill: #1f2533 }
@@ -31,12 +32,15 @@ MARGIN, LETTER, PANEL, GAP, LINE = 16, 7, 170, 36, 24
 TOP = 92
 # The width and height of a panel with lines, and the room for the labels of its axis.
 PLOT, AXIS = 230, 52
+SIDES = ("ours", "theirs")
 
 COLOURS = {"rqfast": "#1f5fa8", "httpx": "#7a7a7a"}
 MARKS = {"rqfast": "o", "httpx": "^"}
 NAMES = {"rqfast": "rqfast", "httpx": "pure-Python transport (httpx)"}
 
 Curve = Mapping[str, float]
+# The rates of all rounds at each position, for the line with dots ("ours") and for that with rings ("theirs").
+Panel = Mapping[str, Mapping[float, Sequence[float]]]
 
 
 def programs(path: Path, rows: Sequence[Row], places: Sequence[str]) -> None:
@@ -53,7 +57,7 @@ def programs(path: Path, rows: Sequence[Row], places: Sequence[str]) -> None:
     def y_of(title: str) -> int:
         return TOP + LINE * titles.index(title) + LINE // 2
 
-    parts = _card(width, height, TITLE, "pure-Python transport, which needs rqlite")
+    parts = _card(width, height, TITLE, "rqfast", "pure-Python transport, which needs rqlite")
     for title in titles[::2]:
         parts.append(f'<rect class="stripe" x="1" y="{y_of(title) - LINE // 2}" width="{width - 2}" height="{LINE}"/>')
     parts += [_text(MARGIN, y_of(title) + 4, title.replace("`", "")) for title in titles]
@@ -73,32 +77,61 @@ def programs(path: Path, rows: Sequence[Row], places: Sequence[str]) -> None:
 
 def distance(path: Path, rows: Sequence[Row]) -> None:
     """Draw a panel per program, with a line for each side. The place of a row is its round trip, such as "20 ms"."""
-    titles = list(dict.fromkeys(row.what for row in rows))
-    trips = sorted({round_trip(row) for row in rows})
-    low, high = _powers(rows)
-    bottom = TOP + PLOT
-    width = max(len(titles) * (AXIS + PLOT) + 2 * MARGIN, 640)
+    panels = {
+        title: {side: {round_trip(row): getattr(row, side) for row in rows if row.what == title} for side in SIDES}
+        for title in dict.fromkeys(row.what for row in rows)
+    }
+    ticks = {round_trip(row): str(round_trip(row)) for row in rows}
+    legend = "rqfast", max(row.against for row in rows)
+    _lines(path, DISTANCE_TITLE, legend, panels, "round trip, ms", ticks, _powers(rows))
 
-    def x_of(title: str, trip: int) -> int:
-        return round(AXIS + titles.index(title) * (AXIS + PLOT) + trip / max(1, trips[-1]) * PLOT)
+
+def size(path: Path, rows: Sequence[Row], places: Sequence[str]) -> None:
+    """Draw a panel per place, with a line for each of two programs."""
+    legend = [*dict.fromkeys(row.extra["program"] for row in rows), ""][:2]
+    panels: dict[str, dict[str, dict[float, list[float]]]] = {place: {side: {} for side in SIDES} for place in places}
+    ticks = {}
+    for row in rows:
+        position = log10(row.extra["bytes"])
+        ticks[position] = row.extra["label"]
+        panels[row.server][SIDES[legend.index(row.extra["program"])]][position] = row.ours
+    _lines(path, SIZE_TITLE, legend, panels, "size of an event", ticks, _powers(rows))
+
+
+def _lines(
+    path: Path,
+    heading: str,
+    legend: Sequence[str],
+    panels: Mapping[str, Panel],
+    axis: str,
+    ticks: Mapping[float, str],
+    powers: tuple[int, int],
+) -> None:
+    """Draw panels next to each other, with the same axes."""
+    low, high = powers
+    bottom = TOP + PLOT
+    width = max(len(panels) * (AXIS + PLOT) + 2 * MARGIN, 640)
+
+    def x_of(left: int, position: float) -> int:
+        return round(left + (position - min(ticks)) / (max(ticks) - min(ticks) or 1) * PLOT)
 
     def y_of(power: float) -> int:
         return round(bottom - (power - low) / (high - low) * PLOT)
 
-    parts = _card(width, bottom + 3 * MARGIN, DISTANCE_TITLE, max(row.against for row in rows))
-    for title in titles:
-        left = x_of(title, 0)
+    parts = _card(width, bottom + 3 * MARGIN, heading, *(name.replace("`", "") for name in legend))
+    for number, (title, panel) in enumerate(panels.items()):
+        left = AXIS + number * (AXIS + PLOT)
         parts.append(_text(left, TOP - 12, title.replace("`", ""), "head"))
-        parts.append(_text(left + PLOT // 2, bottom + 34, "round trip, ms", "tick"))
+        parts.append(_text(left + PLOT // 2, bottom + 34, axis, "tick"))
         for power in range(low, high + 1):
             y = y_of(power)
             parts.append(f'<path class="grid" d="M{left} {y}h{PLOT}"/>' + _text(left - 9, y + 4, _label(power), "axis"))
-        for trip in trips:
-            x = x_of(title, trip)
-            parts.append(f'<path class="grid" d="M{x} {TOP}V{bottom}"/>' + _text(x, bottom + 18, str(trip), "tick"))
-        for side in ("theirs", "ours"):
-            rates = sorted((round_trip(row), getattr(row, side)) for row in rows if row.what == title)
-            points = [(x_of(title, trip), y_of(log10(median(rounds)))) for trip, rounds in rates if rounds]
+        for position, label in sorted(ticks.items()):
+            x = x_of(left, position)
+            parts.append(f'<path class="grid" d="M{x} {TOP}V{bottom}"/>' + _text(x, bottom + 18, label, "tick"))
+        for side in reversed(SIDES):
+            rates = sorted(panel[side].items())
+            points = [(x_of(left, position), y_of(log10(median(rounds)))) for position, rounds in rates if rounds]
             line = " ".join(f"{x},{y}" for x, y in points)
             parts += [f'<polyline class="{side}" points="{line}"/>', *(_dot(x, y, side) for x, y in points)]
     path.write_text("\n".join([*parts, "</svg>\n"]), encoding="utf-8")
@@ -120,15 +153,16 @@ def _label(power: int) -> str:
     return f"{10 ** (power % 3)}{' kM'[power // 3]}".strip() if power >= 0 else ""
 
 
-def _card(width: int, height: int, title: str, other: str) -> list[str]:
+def _card(width: int, height: int, title: str, ours: str, other: str) -> list[str]:
     """Return the start of a chart, with its title and legend."""
+    second = MARGIN + 48 + LETTER * len(ours)
     return [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" height="{height}">',
         f"<title>{title}</title>\n<style>{STYLE}</style>",
         f'<rect class="card" x="0.5" y="0.5" width="{width - 1}" height="{height - 1}" rx="8"/>',
         _text(MARGIN, 28, title, "head"),
-        _dot(MARGIN + 6, 48, "ours") + _text(MARGIN + 18, 52, "rqfast"),
-        other and _dot(MARGIN + 90, 48, "theirs") + _text(MARGIN + 102, 52, other),
+        _dot(MARGIN + 6, 48, "ours") + _text(MARGIN + 18, 52, ours),
+        other and _dot(second, 48, "theirs") + _text(second + 12, 52, other),
     ]
 
 

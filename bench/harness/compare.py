@@ -19,6 +19,7 @@ FIGURES: dict[str, tuple[str, Callable[[Cost], float | None]]] = {
     "rate": (PER_SECOND, lambda cost: cost.rate),
     "server CPU": ("µs", lambda cost: cost.each(cost.server_cpu, 1e6)),
     "client CPU": ("µs", lambda cost: cost.each(cost.cpu, 1e6)),
+    "peak memory": ("MB", lambda cost: cost.memory),
     "median of a call": ("ms", lambda cost: quantile(cost.latencies, 0.5) * 1e3),
     "99th percentile of a call": ("ms", lambda cost: quantile(cost.latencies, 0.99) * 1e3),
     "median delay": ("ms", lambda cost: quantile(cost.latencies, 0.5) * 1e3),

@@ -10,7 +10,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +24,8 @@ from .workload import Work, check_published, check_worked
 
 ROOT = Path(__file__).parents[2]
 CURRENT = Path(rqfast.__file__).parents[1]
-TIMEOUT = 120.0
+# Some programs first publish to a million groups.
+TIMEOUT = 600.0
 
 
 @dataclass(frozen=True)
@@ -37,7 +38,8 @@ class Program:
         groups: None gives each message a new group.
         size: the bytes of each event.
         legacy: it uses the pure-Python transport, which needs the leader's address.
-        drains: it leaves the queue empty.
+        drains: it leaves none of its messages in the queue.
+        other_groups: the queue first gets this many groups with a message that is not due.
     """
 
     function: Callable[..., Any]
@@ -47,12 +49,15 @@ class Program:
     size: int = SIZE
     legacy: bool = False
     drains: bool = True
+    other_groups: int = 0
 
     def run(self, server: Server, sizes: Sizes, source: Path = CURRENT) -> Cost:
         """Run it on a new default queue, with the rqfast in the folder `source`."""
         messages = sizes.scaled(self.messages, server.nodes)
         work = Work(messages, self.groups or messages)
         server.drop(None)
+        if self.other_groups:
+            _add_groups(server, messages, self.other_groups, source)
         job = [server.leader_url if self.legacy else server.url, messages, work.groups, self.size]
         arguments = [self.function.__module__, self.function.__name__, json.dumps(job), json.dumps(self.options)]
         with _process(arguments, source) as process:
@@ -64,12 +69,19 @@ class Program:
             result = json.loads(process.communicate("\n")[0])
         assert Path(result["package"]).parents[1] == source, f"the program imported {result['package']}"
         cost.seconds, cost.cpu, cost.latencies = result["seconds"], result["cpu"], result["latencies"]
-        cost.imported = result["imported"]
+        cost.imported, cost.memory = result["imported"], result["memory"]
         if self.function.__name__.startswith("publish"):
-            check_published(server, None, work)
+            check_published(server, None, replace(work, messages=messages + self.other_groups))
         else:
-            check_worked(server, None, work, result["done"], self.drains)
+            check_worked(server, None, work, result["done"], self.other_groups if self.drains else None)
         return cost
+
+
+def _add_groups(server: Server, first: int, groups: int, source: Path) -> None:
+    """Fill the queue in another process, so that the program's memory and caches are its own."""
+    command = [sys.executable, "-m", "bench.programs.other_groups", server.url, str(first), str(groups)]
+    subprocess.run(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(source)}, timeout=TIMEOUT, check=True)
+    server.snapshot()
 
 
 @contextmanager

@@ -16,7 +16,7 @@ class Cost:
     """The totals of one round. What was not measured is None.
 
     `how` names the chosen setting, such as the number of callers. `latencies` are those of some calls, in seconds.
-    `imported` counts the rows of an import that ran meanwhile.
+    `imported` counts the rows of an import that ran meanwhile. `memory` is the peak of a program, in MB.
     """
 
     messages: int
@@ -28,6 +28,7 @@ class Cost:
     how: str = ""
     latencies: list[float] = field(default_factory=list)
     imported: int | None = None
+    memory: float | None = None
 
     @property
     def rate(self) -> float:

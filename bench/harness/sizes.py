@@ -32,6 +32,7 @@ class Sizes(NamedTuple):
     fleet: float = 1.0
     contended: float = 10.0
     groups: tuple[int, int, int] = (1_000, 100_000, 1_000_000)
+    other_groups: int = 200_000
     handled: int = 10_000
     plain_callers: tuple[int, ...] = (1, 8, 64)
     # On one node, and elsewhere.
@@ -66,6 +67,7 @@ QUICK = Sizes(
     fleet=0.5,
     contended=1.0,
     groups=(100, 400, 1000),
+    other_groups=2000,
     handled=100,
     plain_callers=(8,),
     rounds=(1, 1),

@@ -50,12 +50,12 @@ def check_published(server: Server, queue: str | None, work: Work) -> None:
 
 
 def check_worked(
-    server: Server, queue: str | None, work: Work, done: Iterable[tuple[str, int]], is_empty: bool = True
+    server: Server, queue: str | None, work: Work, done: Iterable[tuple[str, int]], left: int | None = 0
 ) -> None:
-    """Fail unless `done` has each message once, in the order of its group, and the queue is empty if it must be."""
-    if is_empty:
-        left = server.query(f'SELECT count(*) FROM "{Statements(queue).names["messages"]}"')
-        assert left == [(0,)], f"{left[0][0]} messages were left"
+    """Fail unless `done` has each message once, in the order of its group, and `left` remain, if that is given."""
+    if left is not None:
+        found = server.query(f'SELECT count(*) FROM "{Statements(queue).names["messages"]}"')
+        assert found == [(left,)], f"{found[0][0]} messages were left, not {left}"
     of_group: dict[str, list[int]] = {}
     for group, number in done:
         of_group.setdefault(group, []).append(number)

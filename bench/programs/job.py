@@ -11,6 +11,7 @@ from contextlib import contextmanager
 import rqfast
 
 from ..harness.events import Work
+from .memory import STATUS, peak_memory
 
 
 class Job(Work):
@@ -49,4 +50,5 @@ class Job(Work):
     def report(self) -> None:
         """Send the results to the parent."""
         results = {name: getattr(self, name) for name in ("seconds", "cpu", "done", "latencies", "imported")}
+        results["memory"] = peak_memory() / 1e6 if STATUS.exists() else None
         sys.stdout.write(json.dumps(results | {"package": rqfast.__file__}))

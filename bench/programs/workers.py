@@ -34,7 +34,7 @@ FILL = "INSERT INTO jobs(target, payload) SELECT value->>0, value->1 FROM json_e
 FILL_ROWS = 1000
 
 
-def _work(job: Job, worker: rqfast.Worker, is_plain: bool = False, seconds: float = 0.0, **options: Any) -> None:
+def run_worker(job: Job, worker: rqfast.Worker, is_plain: bool = False, seconds: float = 0.0, **options: Any) -> None:
     """Handle the messages of the job. The worker's start and its last commit are part of the time."""
 
     def note(order: dict[str, Any], ctx: rqfast.Context) -> None:
@@ -56,7 +56,7 @@ def _work(job: Job, worker: rqfast.Worker, is_plain: bool = False, seconds: floa
 def consume(job: Job, is_plain: bool = False, seconds: float = 0.0) -> None:
     """Run the README's worker with a handler that takes this long."""
     job.fill()
-    _work(job, rqfast.Worker(job.url), is_plain, seconds, prefix=PREFIX, **CAP)
+    run_worker(job, rqfast.Worker(job.url), is_plain, seconds, prefix=PREFIX, **CAP)
 
 
 def consume_first(job: Job, is_plain: bool = False) -> None:
@@ -65,7 +65,7 @@ def consume_first(job: Job, is_plain: bool = False) -> None:
         queue.publish_many((job.group(n), job.event(n)) for n in range(job.groups))
         # This finds nothing, but creates the index of the prefix. That happens once in the life of a queue.
         queue.claim(prefix=PREFIX, min_priority=4)
-    _work(job, rqfast.Worker(job.url), is_plain, prefix=PREFIX, **CAP)
+    run_worker(job, rqfast.Worker(job.url), is_plain, prefix=PREFIX, **CAP)
 
 
 def consume_rows(job: Job) -> None:
@@ -76,7 +76,7 @@ def consume_rows(job: Job) -> None:
         rows = job.rows()
         while piece := list(islice(rows, FILL_ROWS)):
             rqfast.Database(queue).execute(FILL, orjson.dumps(piece).decode())
-    _work(job, rqfast.Worker(job.url), source=INBOX, max_attempts=5, dead_letter="failed")
+    run_worker(job, rqfast.Worker(job.url), source=INBOX, max_attempts=5, dead_letter="failed")
 
 
 async def consume_lone(job: Job) -> None:

@@ -123,6 +123,27 @@ def test_rates_and_delays_at_a_distance_stand_next_to_those_of_redis(tmp_path):
     assert lines == {"theirs": "52,92 282,207", "ours": "52,207 75,242 282,322"}
 
 
+def test_the_sizes_of_events_have_one_table_and_one_chart(tmp_path):
+    def sized(what, size, rates, place="1 node"):
+        point = {"program": what, "label": f"{size} B", "bytes": size}
+        return row("size", f"{what}, {size} B", "", rates, [], place) | {"extra": point}
+
+    results = run_of(
+        sized(LOOP, 10, [100_000]),
+        sized(LOOP, 100, [9000, 11_000]),
+        sized(WORKER, 1000, [1000]),
+        sized(LOOP, 100, [1000], "SQLite file"),
+    )
+    page, _ = written(results, tmp_path)
+
+    assert f"| {LOOP}, 100 B | 1,000 ±0% | 10,000 ±10% |" in page and page.count(", 100 B |") == 1
+    (file,) = re.findall(r"!\[.+\]\((.+)\)", page)
+    chart = ElementTree.parse(tmp_path / "docs" / file).getroot()
+    assert {WORKER, "SQLite file", "1 node", "100 B"} <= {text.text for text in chart.iter(f"{SVG}text")}
+    lines = [(line.get("class"), line.get("points")) for line in chart.iter(f"{SVG}polyline")]
+    assert lines == [("theirs", ""), ("ours", "167,322"), ("theirs", "564,322"), ("ours", "334,92 449,207")]
+
+
 def test_an_older_commit_changes_nothing(tmp_path):
     loop = program(LOOP, Cost(200, 1.0), [100])
     assert written(run_of(loop, row("older", LOOP, "60f7fc7", [200], [900])), tmp_path) == written(
