@@ -62,6 +62,7 @@ ONLY_RATIOS = ("latency",)
 NOTES = {
     "peers": "Each figure is rqfast's rate divided by that of the other queue. Below 1x, rqfast is slower. Every queue "
     "syncs a message\nto disk before it confirms it. The other servers always run alone, also against three nodes.\n"
+    "On all sides, an event also has the name of its group.\n"
     "Each column measures both sides again, so its ratios do not give another queue's rate from the first table. "
     "[The run](#the-run) lists\ntheir versions and settings, and what they lack.",
     "import": "The time of `rqfast publish` begins when the queue is open. Frames and tables are in memory before the "

@@ -14,6 +14,7 @@ import pytest
 from rqfast import connect
 
 from .harness.compare import PER_SECOND
+from .harness.events import event_of
 from .harness.machine import on_all_cores
 from .harness.measure import quantile
 from .harness.report import Report, Row
@@ -32,7 +33,7 @@ def publish_for(path: Path, seconds: float, barrier: Barrier, results: Connectio
         barrier.wait(START_SECONDS)
         end = time.perf_counter() + seconds
         while (start := time.perf_counter()) < end:
-            queue.publish("g", 1)
+            queue.publish("g", event_of(len(calls)))
             calls.append(time.perf_counter() - start)
         results.send(calls)
 

@@ -20,7 +20,7 @@ from .harness.workload import VISIBILITY, Work, fill, queue_on
 from .reference import AsyncRqliteTransport
 from .sides import plain
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(1800)]
 
 A_GROUP = 10
 PLAIN_CLAIMS = 15

@@ -19,7 +19,7 @@ import pytest
 
 import rqfast
 
-from .harness.events import PREFIX
+from .harness.events import PREFIX, event_of
 from .harness.machine import on_all_cores
 from .harness.report import Report, Row
 from .harness.servers import Server
@@ -101,7 +101,7 @@ def receive(child: Connection) -> Any:
 
 def delay_of(publish: Callable[[Any], object], number: int, child: Connection) -> float:
     """Return the milliseconds from the end of a publish until the program has the message."""
-    publish({"number": number})
+    publish(event_of(number))
     published = time.monotonic()
     received, at = receive(child)
     assert received == number, "a message was lost or doubled"

@@ -11,6 +11,7 @@ import pytest
 from rqfast import connect_async
 
 from .harness.claims import MS, blocks_of
+from .harness.events import event_of
 from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes
@@ -68,7 +69,7 @@ def test_waiting(server: Server, report: Report, sizes: Sizes) -> None:
             found["reads"] = (after.reads - before.reads) / sizes.idle if after.reads >= 0 else -1.0
             found["same"], found["other"], found["trip"] = [], [], []
             for n in range(WAKES):
-                await transport.publish("g", n)
+                await transport.publish("g", event_of(n))
                 published = time.perf_counter()
                 found["same"].append(await first_of(transport, waiting) - published)
                 await asyncio.sleep(0.02)
@@ -76,14 +77,14 @@ def test_waiting(server: Server, report: Report, sizes: Sizes) -> None:
                 # Publish without rqfast, like another process. Only polling can find these messages.
                 for n in range(WAKES_BY_OTHERS):
                     await asyncio.sleep(REST)
-                    await bare.publish("g", n)
+                    await bare.publish("g", event_of(n))
                     published = time.perf_counter()
                     found["other"].append(await first_of(transport, waiting) - published)
             for task in waiting:
                 task.cancel()
             await asyncio.gather(*waiting, return_exceptions=True)
             for n in range(WAKES):
-                await transport.publish("g", n)
+                await transport.publish("g", event_of(n))
                 start = time.perf_counter()
                 lease: Any = await transport.claim("w", VISIBILITY)
                 found["trip"].append(time.perf_counter() - start)

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
+import orjson
 import pytest
 
 from rqfast.sql import Statements
@@ -18,7 +19,7 @@ from .harness.measure import Cost, measured
 from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes
-from .harness.workload import TEXT, Work, queue_on
+from .harness.workload import Work, queue_on
 from .sides import ours
 
 pytestmark = [pytest.mark.timeout(900)]
@@ -28,13 +29,13 @@ GROUPS = 1000
 GOALS = {"JSON Lines": 0.6, "a JSON array": None, "CSV": 0.4}
 MAX_GROWTH = 1.2
 RESUME_GOAL = 0.8
-OBJECT = f'{{"g":"%s","number":%d,"text":"{TEXT}"}}'
-# The start, a record, what is between two records, and the end.
+OBJECT = '{"g":"%s","number":%d,"order":%s}'
+# The start, a record, what is between two records, and the end. CSV and TSV have the order as JSON in a column.
 FORMATS = {
     "JSON Lines": ("", OBJECT, "\n", "\n"),
     "a JSON array": ("[", OBJECT, ",", "]"),
-    "CSV": ("g,number,text\n", f"%s,%d,{TEXT}", "\n", "\n"),
-    "TSV": ("g\tnumber\ttext\n", f"%s\t%d\t{TEXT}", "\n", "\n"),
+    "CSV": ("g,number,order\n", '%s,%d,"%s"', "\n", "\n"),
+    "TSV": ("g\tnumber\torder\n", "%s\t%d\t%s", "\n", "\n"),
 }
 # The process reports its own peak in KiB, because ru_maxrss would include the memory of its parent.
 PROGRAM = """
@@ -51,7 +52,10 @@ def text_of(form: str, work: Work) -> Iterator[str]:
     """Yield the text of a file with these messages."""
     start, record, between, end = FORMATS[form]
     for n in range(work.messages):
-        yield (between if n else start) + record % (work.group(n), n)
+        order = orjson.dumps(work.event(n)["order"]).decode()
+        if form == "CSV":
+            order = order.replace('"', '""')
+        yield (between if n else start) + record % (work.group(n), n, order)
     yield end
 
 

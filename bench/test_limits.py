@@ -1,4 +1,4 @@
-"""What 1,000 limits cost the workers of a queue. Almost every group is under one of them."""
+"""What 1,000 limits cost the workers of a queue. Every group is under one of them."""
 
 from __future__ import annotations
 
@@ -26,9 +26,8 @@ def claim_and_ack(server: Server, work: Work, *, limits: int = 0) -> Cost:
     with queue_on(server) as queue:
         fill(server, queue, work)
         with connect(server.url, queue=queue) as transport:
-            # The groups are called g0 to g999. Each prefix of three digits belongs to one of them.
             for n in range(limits):
-                transport.limit(f"g{n:03}", running=WORKERS)
+                transport.limit(work.group(n), running=WORKERS)
         return ours.claim_and_ack(server, queue, work, WORKERS)
 
 

@@ -19,6 +19,7 @@ from rqfast.transport.backlogs import count_backlogs
 from tests.support.older import Older
 
 from .harness.claims import MS, WARM, add_claims, blocks_of, in_turn
+from .harness.events import event_of, group_name
 from .harness.launch import CURRENT, ROOT
 from .harness.ratio import Ratio
 from .harness.report import Report, Row
@@ -39,7 +40,8 @@ Queue = rqfast.Transport[Any]
 def fill(queue: Queue, clock: Clock, groups: int) -> None:
     """Publish one message for each group. The tenants take turns, and time passes."""
     for start in range(0, groups, 10_000):
-        queue.publish_many((f"tenant-{n % TENANTS}/{n}", n) for n in range(start, min(groups, start + 10_000)))
+        numbers = range(start, min(groups, start + 10_000))
+        queue.publish_many((group_name(n, f"tenant-{n % TENANTS}/"), event_of(n)) for n in numbers)
         clock.advance(1)
 
 
@@ -100,14 +102,14 @@ def test_large_queue(server: Server, report: Report, sizes: Sizes, rounds: int, 
 def serve_each_once(queue: Queue, tenants: int) -> None:
     for tenant in range(tenants):
         queue.limit(f"tenant-{tenant}/", running=1)
-    queue.publish_many((f"tenant-{tenant}/{n}", n) for n in range(3) for tenant in range(tenants))
+    queue.publish_many((group_name(n, f"tenant-{tenant}/"), event_of(n)) for n in range(3) for tenant in range(tenants))
     for _ in range(tenants // 20):
         assert not queue.ack_many(queue.claim_many(limit=20, prefix="tenant-"))
 
 
 def claim_a_mail(queue: Queue, clock: Clock) -> float:
     clock.advance(0.25)
-    queue.publish("mail/1", "hello")
+    queue.publish("mail/1", event_of(0))
     start = time.perf_counter()
     lease = queue.claim(prefix="mail/")
     seconds = time.perf_counter() - start
@@ -136,7 +138,7 @@ def test_claim_next_to_tenants(server: Server, report: Report, sizes: Sizes) -> 
 SUBSCRIPTIONS: dict[str, dict[str, Any]] = {
     "billing": {"prefix": "billing/"},
     "search": {"prefix": "search/"},
-    "some": {"groups": [f"billing/{n}" for n in range(0, 100, 2)]},
+    "some": {"groups": [group_name(n, "billing/") for n in range(0, 100, 2)]},
     "urgent": {"min_priority": 3},
     "all": {},
 }
@@ -155,7 +157,8 @@ def test_subscriptions(server: Server, report: Report, sizes: Sizes, rounds: int
     alone: list[float] = []
     with rqfast.connect(server.url, queue="large", clock=clock) as queue, ThreadPoolExecutor(1) as pool:
         queue.publish_many(
-            (f"{'search' if n % 2 else 'billing'}/{n % groups}", n, 0 if n % 100 else 3) for n in range(messages)
+            (group_name(n % groups, "search/" if n % 2 else "billing/"), event_of(n), 0 if n % 100 else 3)
+            for n in range(messages)
         )
         for _ in schedule.rounds(rounds, lambda: [Ratio(blocks_of(beside), blocks_of(alone))]):
             milliseconds, backlogs = look(CURRENT, server, clock, "subscriptions")

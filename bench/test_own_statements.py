@@ -17,7 +17,7 @@ from .harness.measure import Cost
 from .harness.report import Report
 from .harness.servers import Server
 from .harness.sizes import Sizes
-from .harness.workload import TEXT, queue_on
+from .harness.workload import Work, queue_on
 
 pytestmark = [pytest.mark.full(0, 3), pytest.mark.timeout(900)]
 
@@ -42,19 +42,17 @@ def test_publish(server: Server, report: Report, sizes: Sizes, rounds: int, fail
 async def publish(server: Server, seconds: float, *, with_statements: bool = True, failing: int = 0) -> Cost:
     """Publish for some seconds. Count only the calls that can succeed."""
     server.execute("CREATE TABLE IF NOT EXISTS own(n INTEGER PRIMARY KEY, text TEXT)")
-    numbers = itertools.count()
+    numbers, work = itertools.count(), Work(0, CALLERS)
     done = 0
 
     async def call(client: Any, caller: int, end: float) -> None:
         nonlocal done
-        fails = caller < failing
+        group, fails = work.group(caller), caller < failing
         while time.monotonic() < end:
             number = next(numbers)
-            insert = ["INSERT INTO own(n, text) VALUES(?, ?)", "no number" if fails else number, TEXT]
+            insert = ["INSERT INTO own(n, text) VALUES(?, ?)", "no number" if fails else number, group]
             with contextlib.suppress(*([StatementError] if fails else [])):
-                await client.publish(
-                    f"g{caller}", {"number": number}, with_statements=[insert] if with_statements else []
-                )
+                await client.publish(group, work.event(number), with_statements=[insert] if with_statements else [])
             done += not fails
 
     with queue_on(server) as queue:

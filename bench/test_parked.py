@@ -15,6 +15,7 @@ from rqfast import Message, connect_async
 from tests.support.cluster import find_rqlited, wait_until
 
 from .harness.claims import add_claims, claims_in_turn, repeated
+from .harness.events import event_of, group_name
 from .harness.report import Report
 from .harness.servers import Server, running
 from .harness.sizes import Sizes
@@ -33,7 +34,9 @@ Obstacle = Callable[[Any, Sizes], Awaitable[None]]
 
 async def publish_behind(transport: Any, sizes: Sizes, delay: float = 0.0) -> None:
     """Publish a message to each of many groups."""
-    await transport.publish_many(Message(f"behind{n}", n, delay=delay) for n in range(sizes.behind))
+    await transport.publish_many(
+        Message(group_name(LIVE.groups + n), event_of(n), delay=delay) for n in range(sizes.behind)
+    )
 
 
 async def parked(transport: Any, sizes: Sizes) -> None:

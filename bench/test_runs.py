@@ -38,7 +38,7 @@ def single_then(view: Any, count: int) -> list[Any]:
     while len(done) < count:
         lease = view.claim("w")
         view.ack(lease)
-        done.append(lease.event)
+        done.append(lease.event["number"])
     return done
 
 
@@ -47,7 +47,7 @@ def single_with(view: Any, count: int) -> list[Any]:
     done = []
     lease = view.claim("w")
     while len(done) < count:
-        done.append(lease.event)
+        done.append(lease.event["number"])
         lease = view.claim("w", ack=lease)
     return done
 
@@ -58,7 +58,7 @@ def run_then(view: Any, count: int) -> list[Any]:
     while len(done) < count:
         run = view.claim_run("w", 30, LIMIT)
         assert view.ack_many(run) == []
-        done += [lease.event for lease in run]
+        done += [lease.event["number"] for lease in run]
     return done
 
 
@@ -67,7 +67,7 @@ def run_with(view: Any, count: int) -> list[Any]:
     done = []
     run = view.claim_run("w", 30, LIMIT)
     while len(done) < count:
-        done += [lease.event for lease in run]
+        done += [lease.event["number"] for lease in run]
         run = view.claim_run("w", 30, LIMIT, ack=run)
     return done
 
@@ -92,11 +92,11 @@ def node() -> Iterator[Cluster]:
 def rate(cluster: Cluster, side: Side, count: int) -> tuple[float, float]:
     """Return messages per second and Raft entries per message. Check the order."""
     with connect(cluster.url, queue=f"q{uuid.uuid4().hex[:12]}") as view:
-        view.publish_many(("hot", {"n": n, "text": "x" * 40}) for n in range(count + BEHIND))
+        view.publish_many(Work(count + BEHIND, 1).rows())
         entries, start = cluster.raft_entries(), time.perf_counter()
         done = side(view, count)
         seconds = time.perf_counter() - start
-        assert [event["n"] for event in done] == list(range(len(done))) and len(done) >= count
+        assert done == list(range(len(done))) and len(done) >= count
         return len(done) / seconds, (cluster.raft_entries() - entries) / len(done)
 
 

@@ -13,18 +13,18 @@ import pytest
 import rqfast
 
 from .harness.claims import MS, add_claims, in_turn
+from .harness.events import PREFIX, event_of, group_name
 from .harness.ratio import Ratio
 from .harness.report import Report, Row
 from .harness.rounds import Pair, schedule
 from .harness.servers import Server
 from .harness.sizes import Sizes
-from .harness.workload import TEXT, queue_on
+from .harness.workload import queue_on
 
 GROUP = "scale"
-pytestmark = [pytest.mark.full(3), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.full(3), pytest.mark.timeout(3600)]
 ON_FILES_TOO = True
 
-PREFIX = "customer-"
 LIMITED = "customer-big/"
 DAY = 86_400
 # Each round of the full limit publishes a new backlog.
@@ -36,11 +36,15 @@ _numbers = count()
 
 def order() -> dict[str, Any]:
     """Return an event with a higher number than all before it."""
-    return {"number": next(_numbers), "text": TEXT}
+    return event_of(next(_numbers))
 
 
-def publish(queue: Queue, groups: int, prefix: str = PREFIX, *, each: int = 1, delay: float = 0) -> None:
-    queue.publish_many(rqfast.Message(f"{prefix}{n % groups}", order(), delay=delay) for n in range(groups * each))
+def publish(queue: Queue, groups: int, prefix: str = PREFIX, *, each: int = 1, delay: float = 0) -> float:
+    """Publish to each group. Return the seconds, without those for making the names."""
+    names = [group_name(n, prefix) for n in range(groups)] * each
+    start = time.perf_counter()
+    queue.publish_many(rqfast.Message(name, order(), delay=delay) for name in names)
+    return time.perf_counter() - start
 
 
 @contextmanager
@@ -149,7 +153,7 @@ def claim(queue: Queue) -> float:
 
 
 # The text of the row, how to fill the queue, and a call that returns its time.
-CALLS: dict[str, tuple[str, Callable[[Queue, int], None], Callable[[Queue], float]]] = {
+CALLS: dict[str, tuple[str, Callable[[Queue, int], object], Callable[[Queue], float]]] = {
     "ready": ("claim with a prefix, ack and publish", publish, claim_ack_publish),
     "delayed": ("empty claim with a prefix", delayed, empty_claim),
     "retrying": ("claim under a limit", retrying, claim),
@@ -176,9 +180,7 @@ def behind_a_full_limit(server: Server, sizes: Sizes, backlog: int) -> tuple[flo
         publish(queue, 2, f"{LIMITED}running-")
         assert len(queue.claim_many(visibility=DAY, limit=2)) == 2
 
-        start = time.perf_counter()
-        publish(queue, backlog, LIMITED)
-        publishing = time.perf_counter() - start
+        publishing = publish(queue, backlog, LIMITED)
         publish(queue, sizes.groups[0], each=sizes.handled // sizes.groups[0] + 1)
 
         start = time.perf_counter()

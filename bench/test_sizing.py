@@ -19,7 +19,7 @@ from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes
 from .harness.workload import Work, queue_on
-from .programs.memory import STATUS
+from .programs.memory import SIZE, STATUS
 
 GROUP = "sizing"
 pytestmark = [pytest.mark.timeout(300)]
@@ -39,7 +39,7 @@ def test_disk_space(report: Report, sizes: Sizes, tmp_path: Path) -> None:
 
     works = Work(0, 1), Work(messages, 1), Work(messages, messages)
     empty, one, many = [overhead(work) for work in works]
-    for what, size in (("a message without its event", one - empty), ("a group with a short name", many - one)):
+    for what, size in (("a message without its event", one - empty), ("a group with a name of 45 bytes", many - one)):
         report.add(Row(GROUP, "SQLite file", f"disk space of {what}", "", "bytes", [size], [], None))
 
 
@@ -95,7 +95,7 @@ def test_memory(server: Server, report: Report, sizes: Sizes, resumes: bool) -> 
 
     few, many = sizes.memory // 10, sizes.memory
     (small, few_ids), (large, many_ids) = (measure(few), measure(many))
-    what = f"peak memory of `publish_many`{' with `resume=`' if resumes else ''}, {many:,} rows"
+    what = f"peak memory of `publish_many`{' with `resume=`' if resumes else ''}, {many:,} rows of {SIZE} bytes"
     for title, ours, theirs, goal in (
         (what, large, small, None),
         (f"{what}, without the returned ids", large - many_ids, small - few_ids, 1.1),

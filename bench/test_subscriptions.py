@@ -14,7 +14,7 @@ from .harness.sizes import Sizes
 from .harness.workload import Work, queue_on
 from .sides import subscribed
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(1800)]
 
 A_GROUP = 10
 

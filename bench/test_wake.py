@@ -14,11 +14,12 @@ import pytest
 from rqfast import connect_async
 from tests.support.hub import HubProcess
 
+from .harness.events import event_of
 from .harness.machine import on_all_cores
 from .harness.measure import quantile
 from .harness.report import Report, Row
 from .harness.servers import Server
-from .harness.workload import queue_on
+from .harness.workload import Work, queue_on
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
@@ -45,7 +46,7 @@ def work(url: str, queue: str, hub: str, results: Connection) -> None:
 async def measure(url: str, queue: str, hub: str, worker: Any, results: Connection) -> tuple[float, float]:
     """Return the medians of the times: from the end of a publish until the worker has the message, and of a claim."""
     async with connect_async(url, queue=queue, hub=hub) as client:
-        await client.publish_many((f"g{n}", n) for n in range(MESSAGES))
+        await client.publish_many(Work(MESSAGES, MESSAGES).rows())
         claims = []
         for _ in range(MESSAGES):
             start = time.monotonic()
@@ -57,7 +58,7 @@ async def measure(url: str, queue: str, hub: str, worker: Any, results: Connecti
         wakes = []
         for n in range(MESSAGES):
             await asyncio.sleep(PAUSE)
-            await client.publish("g", n)
+            await client.publish("g", event_of(n))
             start = time.monotonic()
             assert await asyncio.to_thread(results.poll, LONGEST_WAIT), f"waited {LONGEST_WAIT:g} s for the worker"
             wakes.append(results.recv() - start)

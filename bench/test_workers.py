@@ -23,7 +23,7 @@ from .programs import workers
 from .programs.job import Job
 from .programs.memory import STATUS
 
-pytestmark = [pytest.mark.against, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.against, pytest.mark.timeout(3600)]
 ON_FILES_TOO = True
 
 MESSAGES, MILLION = 40_000, 1_000_000

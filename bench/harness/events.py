@@ -53,6 +53,11 @@ class Work:
             yield self.group(n), self.event(n)
 
 
+def event_of(number: int) -> dict[str, Any]:
+    """Return a standard event, for a benchmark that names its own groups."""
+    return _STANDARD.event(number)
+
+
 def group_name(number: int, prefix: str = PREFIX) -> str:
     """Return a name that ends like a UUID. Counted names would be neighbours in each index, which is much cheaper."""
     digits = blake2b(b"%d" % number, digest_size=16).hexdigest()
@@ -93,3 +98,6 @@ def _orders(size: int) -> list[dict[str, Any]]:
         return head
 
     return [order() for _ in range(min(MAX_ORDERS, MAX_BYTES // size + 1))]
+
+
+_STANDARD = Work(0, 0)

@@ -9,7 +9,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, ClassVar, NamedTuple, Self
 
-TEXT = "x" * 40
+from ..harness.events import event_of
 
 
 class Message(NamedTuple):
@@ -20,8 +20,8 @@ class Message(NamedTuple):
 
     @property
     def event(self) -> dict[str, Any]:
-        """The payload."""
-        return {"group": self.group, "number": self.number, "text": TEXT}
+        """The standard event with its group, for which most peers have no other place."""
+        return {"group": self.group, **event_of(self.number)}
 
 
 class Missing(Exception):

@@ -36,7 +36,7 @@ class Procrastinate(Peer):
         self._app.open()
         self._app.schema_manager.apply_schema()
 
-    async def _take(self, group: str, number: int, text: str) -> None:
+    async def _take(self, group: str, number: int, order: dict[str, object]) -> None:
         self._done.append(Message(group, number))
 
     @classmethod

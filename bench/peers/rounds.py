@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from ..harness.events import group_name
 from .callers import MAX_CALLERS, AsyncPeer
 from .peer import Message, Peer, in_batches
 from .rqlite_clients import Client
@@ -63,7 +64,7 @@ class Wrong(AssertionError):
 
 def run(peer: type[Peer], work: Work, server: str) -> dict[str, float]:
     """Run one round. Return messages per second by title."""
-    messages = [Message(f"g{n % work.groups}", n) for n in range(work.messages)]
+    messages = [Message(group_name(n % work.groups), n) for n in range(work.messages)]
     with tempfile.TemporaryDirectory(prefix="rqfast-peer-") as name:
         # The folder's name is also used for a table or database.
         folder = Path(name) / Path(name).name.replace("-", "_").lower()

@@ -12,7 +12,7 @@ from typing import Any
 
 import rqfast
 
-from ..harness.events import PREFIX
+from ..harness.events import PREFIX, event_of, group_name
 from .job import Job
 from .workers import CAP
 
@@ -37,11 +37,12 @@ def _produce(job: Job, rate: float, start: float) -> None:
 
 def _import(url: str, count: Any) -> None:
     """Publish until the process is killed, to groups that the worker does not serve."""
+    names = [group_name(n, "archive-") for n in range(10_000)]
 
-    def rows() -> Iterator[tuple[str, dict[str, int]]]:
+    def rows() -> Iterator[tuple[str, dict[str, Any]]]:
         for n in itertools.count():
             count.value = n
-            yield f"archive-{n % 10_000}", {"number": n}
+            yield names[n % len(names)], event_of(n)
 
     with rqfast.connect(url) as queue:
         queue.publish_many(rows())

@@ -8,7 +8,11 @@ from pathlib import Path
 
 from rqfast import connect
 
+from ..harness.events import Work
+
 STATUS = Path("/proc/self/status")
+# Ten million standard events would need several GB on each node.
+SIZE = 60
 
 
 def peak_memory() -> int:
@@ -20,7 +24,7 @@ def peak_memory() -> int:
 def main(url: str, messages: int, resume: str | None = None) -> None:
     """Publish from a generator, with this name for `resume=`, and print both sizes in bytes."""
     with connect(url) as queue:
-        ids = queue.publish_many(((f"g{n % 1000}", {"number": n}) for n in range(messages)), resume=resume)
+        ids = queue.publish_many(Work(messages, 1000, SIZE).rows(), resume=resume)
     assert len(ids) == messages
     print(peak_memory(), sys.getsizeof(ids) + (sum(map(sys.getsizeof, ids)) if isinstance(ids, list) else 0))
 

@@ -14,17 +14,17 @@ import pyarrow.parquet as pq
 
 import rqfast
 
-from ..harness.events import PREFIX
+from ..harness.events import Work
 from .job import Job
 
 
 def orders(rows: int, groups: int) -> Any:
     """Return an Arrow table with text, numbers, times and gaps."""
-    numbers = range(rows)
+    numbers, work = range(rows), Work(rows, groups)
     return pa.table(
         {
             "number": pa.array(numbers),
-            "customer": [f"{PREFIX}{n % groups}" for n in numbers],
+            "customer": [work.group(n) for n in numbers],
             "placed_at": pa.array([1_790_000_000_000_000 + n * 1_234_567 for n in numbers], pa.timestamp("us", "UTC")),
             "ships_on": pa.array([20_700 + n % 90 for n in numbers], pa.date32()),
             "amount": [n * 7919 % 50_000 / 100 for n in numbers],
