@@ -6,17 +6,22 @@ Stands for the pydantic model of the transport's users; its two methods are all 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Self
+from typing import Any, Self
 
 import orjson
 
 
 @dataclass
 class Event:
-    """A number, and some text to give it a size."""
+    """A number, and an order of any shape."""
 
     number: int
-    text: str = ""
+    order: Any = ""
+
+    @property
+    def text(self) -> str:
+        """The order as text. Tests use a word in its place."""
+        return str(self.order)
 
     def model_dump_json(self) -> str:
         """The event as JSON text, as pydantic names it."""
