@@ -25,12 +25,14 @@ from .harness.rounds import schedule
 from .harness.selection import MARKS, NAMES, SHORT, nodes_of
 from .harness.servers import CurrentServer, Server
 from .harness.sizes import FULL, NORMAL, QUICK, Sizes
+from .harness.summary import NO_SERVER, Summary
 from .harness.target import Target, users_cluster
 
 USERS_CLUSTER = pytest.StashKey[Target]()
 
 _results = Results()
 _server = CurrentServer()
+_summary = Summary()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -57,6 +59,8 @@ def pytest_configure(config: pytest.Config) -> None:
     for name in ("RQFAST_HUB", "RQFAST_QUEUE"):
         os.environ.pop(name, None)
     option = config.option
+    # This turns pytest-xdist off. Benchmarks that run side by side would slow each other down.
+    option.dist, option.tx, option.numprocesses = "no", [], 0
     selection.check_options(config)
     schedule.extra_seconds = sizes_of(config).extra_seconds if option.extra_seconds is None else option.extra_seconds
     if option.against:
@@ -120,6 +124,13 @@ def name_of_target(nodes: int) -> str:
     return (NAMES[nodes] if find_rqlited() else "dev-server") + _server.delays.suffix
 
 
+def place_of(item: pytest.Item) -> str:
+    """Return where an entry of the short comparison runs."""
+    if USERS_CLUSTER in item.config.stash and "target" in getattr(item, "fixturenames", ()):
+        return item.config.stash[USERS_CLUSTER].name
+    return name_of_target(nodes) if (nodes := nodes_of(item)) else NO_SERVER
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Keep the benchmarks that the command line asks for."""
@@ -139,6 +150,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         _results.record(item.nodeid, result.outcome, {} if report is None else report.data)
         if item.config.option.results:
             _results.save(item.config.option.results)
+    if item.path.resolve() == SHORT:
+        _summary.record(item, result, place_of(item))
     if result.failed:
         _server.close()
     return result
@@ -227,7 +240,25 @@ def pytest_report_header(config: pytest.Config) -> str:
     return f"bench: {_results.machine['server']}; {_results.machine['pinning']}"
 
 
-def pytest_terminal_summary() -> None:
-    """Print the report."""
+def doubts_of(config: pytest.Config) -> Iterator[str]:
+    """Yield each reason why the figures of this run mean little."""
+    if config.option.quick:
+        yield "--quick uses tiny sizes"
+    if config.option.url is None and find_rqlited() is None:
+        yield "rqlited is missing and the development server replaces it"
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Iterator[None]:
+    """Print the long comparisons before the plugin's tables, and the summary after them."""
     if rows := _results.rows():
         print_tables(_results.machine, rows)
+    try:
+        return (yield)
+    finally:
+        # The plugin raises an error if an entry is slower than in the compared run.
+        if lines := _summary.lines(list(doubts_of(config))):
+            terminalreporter.write_line("")
+            terminalreporter.write_line(" messages a second ".center(max(map(len, lines)), "-"), bold=True)
+            for line in lines:
+                terminalreporter.write_line(line)

@@ -11,13 +11,10 @@ from contextlib import ExitStack
 from operator import itemgetter
 from typing import Any
 
-import orjson
 import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
 import rqfast
-from rqfast.devserver import DevServer
-from rqfast.sql import Statements
 
 from .harness.compare import LEGACY, PER_SECOND, RQFAST
 from .harness.entry import MIN_MESSAGES, TASKS, WRITE_TIME, Entry
@@ -25,20 +22,20 @@ from .harness.report import Report, Row
 from .harness.rounds import Pair, schedule
 from .harness.servers import Server
 from .harness.sizes import QUICK, Sizes
+from .harness.summary import OURS, THEIRS
 from .harness.target import Target
-from .harness.workload import HOLDER, TEXT, VISIBILITY, Work
-from .reference import Event, wire
+from .harness.workload import HOLDER, VISIBILITY, Work
+from .reference import Event
 from .sides import lone
-from .sides.encoding import LANE, NOW, InPython, WithCore
-from .sides.transports import PurePython, Rows, Rqfast
+from .sides.encoding import ROWS
+from .sides.transports import GROUPS, PurePython, Rows, Rqfast, rows_of
 
 pytestmark = pytest.mark.timeout(1800)
 
 # Each side with its rounds where calls share commits. Those of rqfast are short, so it needs more for a steady figure.
-SIDES = {"rqfast": (Rqfast, 50), "pure-python": (PurePython, 4)}
+SIDES = {OURS: (Rqfast, 50), THEIRS: (PurePython, 4)}
 BLOCKING_ROUNDS = 8
 BLOCKING, IN_TASKS = "blocking", f"{TASKS}-tasks"
-GROUPS = 100
 LONE_MESSAGES, LONE_ROUNDS = 24, 12
 # The goals on one node and on three.
 LONE_GOALS = {lone.PUBLISH: (1.35, 0.88), lone.NACK: (1, 0.8), lone.CLAIM_AND_ACK: (2.3, 1.7), lone.IN_TURN: (1.7, 1.3)}
@@ -60,10 +57,6 @@ def entry(
         yield Entry(
             benchmark, target, sizes, request.config.option.rounds or (2 if sizes is QUICK else rounds), kind, stack
         )
-
-
-def rows_of(messages: int, groups: int) -> Rows:
-    return [(f"g{n % groups}", Event(n, TEXT)) for n in range(messages)]
 
 
 def check_stored(entry: Entry, rows: Rows, *, in_order: bool = False) -> None:
@@ -171,37 +164,11 @@ def test_lone_calls(server: Server, report: Report, sizes: Sizes, pytestconfig: 
 
 
 @each_side
-def test_core(benchmark: BenchmarkFixture, side: str, sizes: Sizes, pytestconfig: pytest.Config) -> None:
+@pytest.mark.parametrize("row", ROWS)
+def test_core(benchmark: BenchmarkFixture, row: str, side: str, sizes: Sizes, pytestconfig: pytest.Config) -> None:
     """Build one request and read its reply. A database has answered it once, before the rounds."""
-    rows = list(Work(sizes.scaled(1000), GROUPS).rows())
-    request, reply = exchange_of(rows)
-    client = WithCore() if side == "rqfast" else InPython(request)
-
-    def send(body: bytes) -> bytes:
-        assert body == request
-        return reply
-
-    benchmark.group = f"core alone, {len(rows)} messages"
-    benchmark.extra_info["messages"] = len(rows)
-    rounds = pytestconfig.option.rounds or sizes.scaled(1000)
-    seqs = benchmark.pedantic(client.publish, (rows, send), rounds=rounds, warmup_rounds=10)
-    assert seqs == list(range(1, len(rows) + 1))
-
-
-def exchange_of(rows: list[tuple[str, Any]]) -> list[bytes]:
-    """Return the core's request for these messages and its reply. Check that it stores each of them once."""
-    bodies: list[bytes] = []
-
-    def send(body: bytes) -> bytes:
-        with target.session() as session:
-            reply = session.post(target.url + wire.TRANSACTION, body, headers={"Content-Type": "application/json"})
-        bodies.extend((body, reply.content))
-        return reply.content
-
-    with DevServer() as server, rqfast.connect(server.url):
-        target = Target("dev-server", server.url)
-        target.execute([Statements(None).queue["lane_open"], orjson.dumps([LANE]).decode(), NOW])
-        WithCore().publish(rows, send)
-        stored = target.query("SELECT group_id, event FROM messages ORDER BY seq")
-    assert [(group, orjson.loads(event)) for group, event in stored] == rows
-    return bodies
+    title, messages = f"core alone, {row}", sizes.scaled(1000)
+    benchmark.group = f"{title}, {messages} messages"
+    benchmark.extra_info.update(work=title, messages=messages)
+    run, check = ROWS[row]("core" if side == OURS else "python", Work(messages, GROUPS))
+    check(benchmark.pedantic(run, rounds=pytestconfig.option.rounds or sizes.scaled(1000), warmup_rounds=10))

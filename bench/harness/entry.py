@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import time
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
 from typing import Any
 
 from pytest_benchmark.fixture import BenchmarkFixture
 
+from ..sides.transports import PurePython
 from .sizes import Sizes
 from .target import Target
 
@@ -27,28 +29,29 @@ class Entry:
     ) -> None:
         self._benchmark, self._target, self._sizes, self._rounds, self._stack = benchmark, target, sizes, rounds, stack
         self._queue = stack.enter_context(target.scratch_queue())
+        # The numbers of tasks from which this side may choose. A blocking loop has none.
+        self._choices: tuple[int, ...] = ()
         self._tasks = 1
         self.side = side(target, self._queue, stack)
 
     def in_tasks(self, call: Callable[[Any, Any], Awaitable[object]]) -> Callable[[Iterable[Any]], None]:
         """Return work in which tasks share the items. Each awaits `call(transport, item)` for one after another."""
         runner = self._stack.enter_context(asyncio.Runner())
-        transport = runner.run(self.side.connect_async())
-        self._tasks = TASKS
+        connections = AsyncExitStack()
+        self._stack.callback(lambda: runner.run(connections.aclose()))
+        self._choices = self._sizes.plain_callers if isinstance(self.side, PurePython) else (TASKS,)
+        self._tasks = max(self._choices)
+        transports = runner.run(self.side.connect_async(self._tasks, connections))
 
-        async def close() -> None:
-            await transport.close()
-
-        async def task(items: Iterable[Any]) -> None:
+        async def task(transport: Any, items: Iterable[Any]) -> None:
             for item in items:
                 await call(transport, item)
 
         async def work(items: Iterable[Any]) -> None:
             async with asyncio.TaskGroup() as tasks:
-                for _ in range(TASKS):
-                    tasks.create_task(task(items))
+                for transport in transports[: self._tasks]:
+                    tasks.create_task(task(transport, items))
 
-        self._stack.callback(lambda: runner.run(close()))
         return lambda items: runner.run(work(iter(items)))
 
     def measure(
@@ -60,9 +63,21 @@ class Entry:
         check: Callable[[list[Any]], None],
     ) -> None:
         """Time `work` on the items that `prepare` returns for a number of messages, and `check` each round."""
-        count, benchmark = self._scaled(messages), self._benchmark
+        count, benchmark = self._scaled(messages, TASKS if self._choices else 1), self._benchmark
         benchmark.group = f"{title}, {count} messages, {self._target.name}"
-        benchmark.extra_info["messages"] = count
+        benchmark.extra_info.update(work=title, messages=count)
+
+        def rate_with(tasks: int) -> float:
+            self._tasks, items = tasks, prepare(self._scaled(messages // 2, tasks))
+            start = time.perf_counter()
+            work(items)
+            seconds = time.perf_counter() - start
+            check(items)
+            return len(items) / seconds
+
+        if self._choices:
+            # The long comparisons also take the fastest of these numbers, in a trial with half of the messages.
+            self._tasks = benchmark.extra_info["tasks"] = max(self._choices, key=rate_with)
         # A small first round opens the connections.
         items = prepare(max(MIN_MESSAGES, self._tasks))
         work(items)
@@ -85,8 +100,8 @@ class Entry:
         found = self._target.query(f'SELECT {columns} FROM "rqfast_{self._queue}_messages" ORDER BY seq')
         return [(group, number, bool(is_claimed)) for group, number, is_claimed in found]
 
-    def _scaled(self, messages: int) -> int:
+    def _scaled(self, messages: int, tasks: int) -> int:
         """Return fewer messages where calls are slower, so that a run takes about as long. Tasks get equal shares."""
-        slowness = (2 if self._target.nodes > 1 else 1) + self._target.round_trip / WRITE_TIME / self._tasks
-        share = round(messages * self._sizes.factor / slowness / self._tasks)
-        return max(MIN_MESSAGES, max(1, share) * self._tasks)
+        slowness = (2 if self._target.nodes > 1 else 1) + self._target.round_trip / WRITE_TIME / tasks
+        share = round(messages * self._sizes.factor / slowness / tasks)
+        return max(MIN_MESSAGES, max(1, share) * tasks)

@@ -1,4 +1,4 @@
-"""The legacy client (bench/reference): pure Python on httpx, with a pool of 256 connections.
+"""The legacy client (bench/reference): pure Python on httpx, with a client for each task.
 
 Its claims read the whole table, so it gets few messages, each in its own group. More would slow it down. It writes 1
 Raft entry per publish, and 4 per message that is claimed and acknowledged. Other numbers fail the run.
@@ -9,14 +9,17 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Callable, Coroutine
+from contextlib import AsyncExitStack
 from typing import Any, TypeAlias
 
 import orjson
 
 from ..harness.measure import Cost, measured
 from ..harness.servers import Server
-from ..harness.workload import TEXT, VISIBILITY
-from ..reference import AsyncRqliteTransport, Event
+from ..harness.target import Target
+from ..harness.workload import VISIBILITY, Work
+from ..reference import AsyncRqliteTransport, Event, statements
+from .transports import GROUPS, rows_of, transports_for
 
 CALLERS = (1, 8, 64, 256)
 PIECE = 5000
@@ -26,12 +29,10 @@ Task: TypeAlias = Callable[[AsyncRqliteTransport, int], Coroutine[Any, Any, None
 
 def _run(server: Server, callers: int, messages: int, task: Task) -> Cost:
     async def run() -> Cost:
-        transport = await AsyncRqliteTransport.from_url(server.leader_url)
-        try:
+        async with AsyncExitStack() as stack:
+            transports = await transports_for(callers, Target(server.name, server.leader_url), stack)
             with measured(server, messages, f"{callers} caller{'s' * (callers > 1)}") as cost:
-                await asyncio.gather(*(task(transport, k) for k in range(callers)))
-        finally:
-            await transport.close()
+                await asyncio.gather(*(task(transport, k) for k, transport in enumerate(transports)))
         return cost
 
     return asyncio.run(run())
@@ -46,12 +47,12 @@ def _check_entries(cost: Cost, each: int) -> None:
 
 def publish(server: Server, messages: int, callers: int) -> Cost:
     """Publish into the default queue."""
-    server.drop(None)
-    numbers = iter(range(messages))
+    fill(server, 0, 0)
+    rows = iter(rows_of(messages, GROUPS))
 
     async def task(transport: AsyncRqliteTransport, _: int) -> None:
-        for n in numbers:
-            await transport.publish(f"g{n % 100}", Event(n, TEXT))
+        for group, event in rows:
+            await transport.publish(group, event)
 
     cost = _run(server, callers, messages, task)
     _check_entries(cost, 1)
@@ -63,14 +64,11 @@ def publish(server: Server, messages: int, callers: int) -> Cost:
 def fill(server: Server, messages: int, groups: int) -> None:
     """Fill the queue by SQL. Publishing would take minutes."""
     server.drop(None)
-
-    async def make() -> None:
-        await (await AsyncRqliteTransport.from_url(server.leader_url)).close()
-
-    asyncio.run(make())
+    Target(server.name, server.leader_url).execute(*statements.TABLES)
+    work = Work(messages, groups)
     for first in range(0, messages, PIECE):
         piece = range(first, min(first + PIECE, messages))
-        rows = orjson.dumps([[f"g{n % groups}", Event(n, TEXT).model_dump_json()] for n in piece]).decode()
+        rows = orjson.dumps([[work.group(n), Event(**work.event(n)).model_dump_json()] for n in piece]).decode()
         server.execute(
             "INSERT INTO messages(group_id,event) SELECT value->>0, value->>1 FROM json_each(?) ORDER BY key", rows
         )

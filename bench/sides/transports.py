@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import ssl
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import AsyncExitStack, ExitStack, closing
 from functools import cache
 from typing import Any
 
@@ -16,11 +17,19 @@ import orjson
 import rqfast
 
 from ..harness.target import TIMEOUT, Target
-from ..harness.workload import HOLDER, VISIBILITY
-from ..reference import AsyncRqliteTransport, Event, Lease, RqliteTransport, statements, wire
+from ..harness.workload import HOLDER, VISIBILITY, Work
+from ..reference import AsyncRqliteTransport, Event, Lease, RqliteTransport, statements
 from ..reference.statements import Statement
 
+# The groups into which both sides publish.
+GROUPS = 100
+
 Rows = list[tuple[str, Event]]
+
+
+def rows_of(messages: int, groups: int) -> Rows:
+    """Return the standard messages, with events of the class that both sides use."""
+    return [(group, Event(**event)) for group, event in Work(messages, groups).rows()]
 
 
 class Rqfast:
@@ -36,8 +45,9 @@ class Rqfast:
         }
         self.blocking = stack.enter_context(rqfast.connect(self._url, **self._options))
 
-    async def connect_async(self) -> Any:
-        return await rqfast.connect_async(self._url, **self._options)
+    async def connect_async(self, tasks: int, stack: AsyncExitStack) -> list[Any]:
+        """Return the transport of each task. They share one, so that their calls share commits."""
+        return [await stack.enter_async_context(rqfast.connect_async(self._url, **self._options))] * tasks
 
     def reset(self, rows: Rows) -> None:
         """Leave only these messages in the queue."""
@@ -61,8 +71,8 @@ class PurePython:
         self._execute(*statements.TABLES)
         self.blocking = stack.enter_context(closing(_Blocking(target, self._renamed)))
 
-    async def connect_async(self) -> Any:
-        return _Async(self._target, self._renamed)
+    async def connect_async(self, tasks: int, stack: AsyncExitStack) -> list[Any]:
+        return await transports_for(tasks, self._target, stack, self._renamed)
 
     def reset(self, rows: Rows) -> None:
         """Leave only these messages in the queue."""
@@ -91,6 +101,23 @@ class PurePython:
 Rename = Callable[[list[Statement]], list[Statement]]
 
 
+async def transports_for(
+    tasks: int, target: Target, stack: AsyncExitStack, rename: Rename = list
+) -> list[AsyncRqliteTransport]:
+    """Return a connected pure-Python transport for each task.
+
+    Tasks that share a client are much slower, because httpx searches its whole pool for each request.
+    """
+    context = ssl.create_default_context()
+    transports = [_Async(target, rename, context) for _ in range(tasks)]
+    for transport in transports:
+        stack.push_async_callback(transport.close)
+    async with asyncio.TaskGroup() as group:
+        for transport in transports:
+            group.create_task(transport._query(["SELECT 1"]))
+    return list(transports)
+
+
 class _Blocking(RqliteTransport):
     def __init__(self, target: Target, rename: Rename) -> None:
         # The constructor of the base class would send a request without the credentials.
@@ -102,11 +129,8 @@ class _Blocking(RqliteTransport):
 
 
 class _Async(AsyncRqliteTransport):
-    def __init__(self, target: Target, rename: Rename) -> None:
-        limits = httpx.Limits(max_connections=wire.POOL, max_keepalive_connections=wire.POOL)
-        client = httpx.AsyncClient(
-            limits=limits, trust_env=False, auth=target.auth, verify=ssl.create_default_context()
-        )
+    def __init__(self, target: Target, rename: Rename, context: ssl.SSLContext) -> None:
+        client = httpx.AsyncClient(trust_env=False, auth=target.auth, verify=context)
         super().__init__(client, target.url, TIMEOUT)
         self._rename = rename
 
