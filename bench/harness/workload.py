@@ -12,7 +12,6 @@ from rqfast.sql import Statements
 from .events import Work
 from .servers import Server
 
-TEXT = "x" * 40
 VISIBILITY = 600.0
 # The default lease holder for hand-written clients.
 HOLDER = "bench"

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from ..harness.workload import HOLDER, TEXT, VISIBILITY
+from ..harness.workload import HOLDER, VISIBILITY, Work
 from ..reference import Event
 
 PUBLISH, NACK, CLAIM_AND_ACK, IN_TURN = "`publish`", "`nack`", "`claim` and `ack`", "`publish`, `claim`, `ack` in turn"
@@ -16,7 +16,7 @@ WARM_MESSAGES = 2
 
 def rates_of(queue: Any, messages: int) -> dict[str, float]:
     """Return the messages per second of each kind of work. The queue is empty before and afterwards."""
-    rows = [(f"g{n}", Event(n, TEXT)) for n in range(messages)]
+    rows = [(group, Event(**event)) for group, event in Work(messages, messages).rows()]
     rates: dict[str, float] = {}
 
     @contextmanager
