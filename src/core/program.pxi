@@ -67,13 +67,12 @@ cdef class Program(StatementList):
                 groups.update(request.settled_groups)
         if not (acks or others or needed_acks or needed_others):
             return 0
-        names = _json(groups)
         if runs:
             self._add(RUN_LEASES, [_json(list(dict.fromkeys(runs)))])
         if len(self.requests) == 1 and request.ordered_runs:
-            self._ack_with_ordered(request, names)
+            self._ack_with_ordered(request)
         elif acks:
-            self._ack(acks, names)
+            self._ack(acks)
         if others:
             rows = _join(others)
             self._add(SETTLE_VERDICT, [rows, self.lane])
@@ -95,11 +94,14 @@ cdef class Program(StatementList):
         if needed_acks or needed_others:
             self._add(GUARD, [self.lane, _json(needed_acks), _json(needed_others)])
         if groups:
+            names = _json(groups)
+            if acks:
+                self._add(GROUPS_DONE, [names])
             self._add(GROUPS_READY, [names])
             self._add(GROUPS_DRAIN, [])
         return 0
 
-    cdef int _ack(self, list acks, str groups) except -1:
+    cdef int _ack(self, list acks) except -1:
         # None keeps the position of an ack that other statements apply.
         cdef Request request
         seqs = _json([None if row is None else row[LEASE_SEQ] for row in acks])
@@ -108,16 +110,16 @@ cdef class Program(StatementList):
             rows = _json(acks)
             self._add(RUN_ACKS, [rows, self.lane])
             self._add(RUN_ACK_VERDICT, [rows, self.lane])
-        return self._add(ACK_DELETE, [seqs, self.lane, groups])
+        return self._add(ACK_DELETE, [seqs, self.lane])
 
-    cdef int _ack_with_ordered(self, Request request, str groups) except -1:
+    cdef int _ack_with_ordered(self, Request request) except -1:
         cdef dict runs = request.ordered_runs
         cdef list others = [None if row[LEASE_TOKEN] in runs else row for row in request.ack_rows]
         if any(others):
-            self._ack(others, groups)
+            self._ack(others)
         seqs = _json([row[LEASE_SEQ] if row[LEASE_TOKEN] in runs else None for row in request.ack_rows])
         self._add(RUN_ORDERED_VERDICT, [seqs, self.lane, _json(runs)])
-        self._add(RUN_ORDERED_DELETE, [seqs, self.lane])
+        self._add(ACK_DELETE, [seqs, self.lane])
         return self._add(RUN_LEASES, [_json(request.whole_runs)]) if request.whole_runs else 0
 
     cdef int _publish(self) except -1:

@@ -277,6 +277,11 @@ NEW: dict[str, list[Edit]] = {
         Edit("groups_ready", "WHEN paused THEN 9e15", "WHEN paused THEN 8e15"),
         Edit("old_drain", "WHEN OLD.paused", "WHEN OLD.paused>1"),
     ],
+    "an ack deletes a paused group": [
+        Edit("groups_done", "NOT paused", "1"),
+        Edit("old_drain", "WHEN OLD.paused", "WHEN OLD.paused>1"),
+    ],
+    "an ack deletes a group that has messages": [Edit("groups_done", "k.group_id=j.key", "k.group_id=j.value")],
     "an empty group stays": [Edit("groups_drain", "8e15", "7e15")],
     "ready_at ignores live leases' end": [
         Edit("groups_ready", "max(l.lock_expiry)", "max(l.lock_expiry)+1"),
@@ -612,8 +617,8 @@ FOLLOWERS: dict[str, list[Edit]] = {
     "ordered acks do not test the token": [Edit("run_ordered_verdict", " AND m.locked_by=r.key", "")],
     "ordered acks of a run that has ended": [Edit("run_ordered_verdict", "r.key GLOB '*+'||", "")],
     "ordered acks hide other lost acks": [Edit("run_ordered_verdict", "json_each(lost_a)", "json_each('[]')")],
-    "lost ordered acks delete": [Edit("run_ordered_delete", "AND key NOT IN", "AND 1e6 NOT IN")],
-    "ordered acks leave the head": [Edit("run_ordered_delete", "value IS NOT NULL", "key>0")],
+    "lost ordered acks delete": [Edit("ack_delete", "AND key NOT IN", "AND 1e6 NOT IN")],
+    "ordered acks leave the head": [Edit("ack_delete", "value IS NOT NULL", "key>0")],
     "a settlement does not lease the followers": [Edit("run_leases", "SELECT value", "SELECT value||'.'")],
     "followers with a key get no lease": [Edit("run_claim_leases", "needs_leases OR ", "")],
     "an operation on a group misses its followers": [Edit("operate_followers", "SELECT value", "SELECT value||'.'")],

@@ -401,11 +401,12 @@ def work(rows: int | None, more: int) -> dict[str, int]:
 
     program: list[tuple[str, tuple[object, ...]]] = [
         ("ack_verdict", ("[1]", "lane", '{"~w:1":{"1":"h1"}}')),
-        ("ack_delete", ("[1]", "lane", '{"h1":0}')),
+        ("ack_delete", ("[1]", "lane")),
         ("settle_verdict", (nacks, "lane")),
         ("dead_insert", (nacks, "lane")),
         ("dead_delete", (nacks, "lane")),
         ("settle_apply", (nacks, "lane", 1, 1)),
+        ("groups_done", (groups,)),
         ("groups_ready", (groups,)),
         ("groups_drain", ()),
         ("publish_plain", ('{"h4":"1"}',)),
@@ -506,7 +507,7 @@ def run_work(rows: int | None, count: int) -> dict[str, int]:
     taken = count_steps(db, [(name, statements.queue[name], parameters) for name, parameters in program])
     left = db.execute("SELECT count(*), sum(locked_by IS NOT NULL) FROM messages WHERE group_id='hot'").fetchone()
     assert left == (count, 1), "the run was claimed, and all but its first message given back"
-    taken |= count_steps(db, [("run_ordered_delete", statements.queue["run_ordered_delete"], (in_order, "lane"))])
+    taken |= count_steps(db, [("ack_delete", statements.queue["ack_delete"], (in_order, "lane"))])
     assert db.execute("SELECT count(*) FROM messages WHERE group_id='hot'").fetchone() == (count - 20,)
     db.close()
     return taken

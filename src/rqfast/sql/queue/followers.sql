@@ -137,7 +137,3 @@ UPDATE {lane} SET lost_a=(
     )
 )
 WHERE lane=:lane
-
--- name: run_ordered_delete
--- parameters: seqs, lane
-INSERT OR FAIL INTO {removing} SELECT value FROM json_each(:seqs) WHERE value IS NOT NULL AND key NOT IN {lost_acks}

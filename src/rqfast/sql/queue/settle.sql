@@ -15,10 +15,6 @@ AND m.group_id=j.value->>{lease.group}  -- The claims of a batch share a token.
 -- fragment: lost_others
 (SELECT value FROM json_each({noted(lost_n)}))
 
--- fragment: locked_in
--- The locked messages of the groups that the query {x} returns. The index is fixed, whatever statistics say.
-INDEXED BY {m_lock} WHERE group_id IN ({x}) AND locked_by IS NOT NULL
-
 -- name: ack_verdict
 -- parameters: seqs, lane, leases
 -- short: token=a
@@ -35,10 +31,9 @@ UPDATE {lane} SET lost_a=(
 WHERE lane=:lane
 
 -- name: ack_delete
--- parameters: seqs, lane, groups
--- Remove the acked messages. The plus keeps SQLite from looking up each seq in each group.
-DELETE FROM {messages} {locked_in(SELECT key FROM json_each(:groups))}
-    AND +seq IN (SELECT value FROM json_each(:seqs) WHERE key NOT IN {lost_acks})
+-- parameters: seqs, lane
+-- Remove the acked messages after their verdict. A NULL keeps the position of an ack that has another verdict.
+INSERT OR FAIL INTO {removing} SELECT value FROM json_each(:seqs) WHERE value IS NOT NULL AND key NOT IN {lost_acks}
 
 -- name: settle_verdict
 -- parameters: rows, lane
@@ -78,7 +73,8 @@ WHERE j.value->>{settle.op}={DEAD} AND j.key NOT IN {lost_others}
 -- name: dead_delete
 -- parameters: rows, lane
 -- Delete them from the queue in the same transaction.
-DELETE FROM {messages} {locked_in(SELECT value->>{lease.group} FROM json_each(:rows))}
+DELETE FROM {messages} INDEXED BY {m_lock}
+WHERE group_id IN (SELECT value->>{lease.group} FROM json_each(:rows)) AND locked_by IS NOT NULL
     AND seq IN (
         SELECT value->>{lease.seq} FROM json_each(:rows) WHERE value->>{settle.op}={DEAD} AND key NOT IN {lost_others}
     )
@@ -164,6 +160,15 @@ SELECT json_group_array(position) FROM (
     UNION ALL
     SELECT j.key FROM json_each(:rows) j
     WHERE j.value->>{ack.turn} IS NOT NULL AND {run_ended(j.value->>{ack.turn})}
+)
+
+-- name: groups_done
+-- parameters: groups
+-- Delete those of these groups that are empty now. groups_ready would first move each of them in all its indexes.
+DELETE FROM {groups} INDEXED BY {g_key} WHERE NOT paused AND group_id IN (
+    SELECT j.key FROM json_each(:groups) j
+    WHERE NOT EXISTS(SELECT 1 FROM {limits})  -- The trigger limit_free needs that update, so groups_drain deletes them.
+        AND NOT EXISTS(SELECT 1 FROM {messages} k INDEXED BY {m_head} WHERE k.group_id=j.key)
 )
 
 -- name: groups_ready
