@@ -13,7 +13,7 @@ cimport cython
 from cpython.object cimport PyObject
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from cpython.ref cimport Py_INCREF
-from libc.limits cimport LLONG_MAX
+from libc.limits cimport INT_MAX, LLONG_MAX
 from libc.math cimport INFINITY
 from libc.stdint cimport uint64_t
 
@@ -57,7 +57,9 @@ include "core/publish_arguments.pxi"
 include "core/streams.pxi"
 include "core/bookmark.pxi"
 include "core/row_stream.pxi"
+include "core/json_strings.pxi"
 include "core/json_rows.pxi"
+include "core/json_fields.pxi"
 include "core/bound_events.pxi"
 include "core/admin.pxi"
 include "core/request.pxi"

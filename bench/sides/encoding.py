@@ -91,14 +91,17 @@ class Exchange:
 
     def __init__(self, url: str) -> None:
         self._url = url
-        self.request = self.reply = b""
+        self.request = self.reply = self.last = b""
 
     def __call__(self, body: bytes) -> bytes:
         if not self.request:
             self._post(dumps([[Statements(None).queue["lane_open"], dumps([LANE]).decode(), time.time()]]))
             self.request, self.reply = body, self._post(body)
-        assert body == self.request
+        self.last = body
         return self.reply
+
+    def check(self) -> None:
+        assert self.last == self.request, "the request differs from the one that the database has answered"
 
     def query(self, text: str) -> list[Any]:
         [result] = loads(self._post(dumps([text])))["results"]
@@ -238,6 +241,7 @@ def publish_row(side: str, work: Work) -> Timed:
         return list(range(base + 1, base + 1 + len(rows)))
 
     def check(seqs: Sequence[int]) -> None:
+        send.check()
         assert list(seqs) == [seq for seq, _, _ in stored]
 
     return {"core": lambda: core.publish(rows, send), "python": in_python}[side], check
@@ -258,6 +262,7 @@ def leases_row(side: str, work: Work) -> Timed:
         return plain_leases(results[slot]["values"], claimed[0].token, now + VISIBILITY)
 
     def check(leases: list[Any]) -> None:
+        send.check()
         assert list(map(LEASE_FIELDS, leases)) == list(map(LEASE_FIELDS, claimed))
 
     return {"core": lambda: core.claim(len(rows), send), "python": in_python}[side], check
@@ -285,6 +290,7 @@ def ack_row(side: str, work: Work) -> Timed:
         return errors
 
     def check(errors: list[Any]) -> None:
+        send.check()
         assert errors == [None] * work.messages
 
     return {"core": lambda: core.ack(leases, send), "python": in_python}[side], check

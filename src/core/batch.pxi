@@ -623,7 +623,7 @@ cdef class Batch:
         self._resolve_others(reply.lost_others, outcome.t)
         if self.publishes:
             self._resolve_publishes(reply.base, reply.known_seqs)
-        for claim_set, rows in zip(self.claim_sets, reply.claimed):
+        for claim_set, rows in zip(self.claim_sets, reply.found):
             self._resolve_claims(claim_set, rows, outcome, max(now, outcome.t), decode, clock)
         self.outcome = outcome
         return outcome
@@ -632,7 +632,7 @@ cdef class Batch:
         cdef Settlement call
         cdef Py_ssize_t pos = 0
         for call in self.acks:
-            if pos in lost:
+            if lost and pos in lost:
                 call._fail_lost(-1 - pos in lost)
             elif call.next_claim is None:
                 call._succeed(None)
@@ -678,9 +678,7 @@ cdef class Batch:
             leases = _runs_from_rows(sorted(rows, key=_claim_order_key), claim_set.token, claim_set.runs, decode, clock)
             groups = sum([lease._place == 0 for lease in leases])
         else:
-            if count > 1:
-                rows = sorted(rows, key=_seq_of)
-            leases = [_lease_from_row(row, claim_set.token, decode, clock) for row in rows]
+            leases = _heads_from_rows(rows, claim_set.token, decode, clock)
         # A short run or a claim of chosen groups says nothing about other groups.
         if groups < claim_set._groups() and claim_set.group_filter is None:
             outcome.exhausted_priorities.append(claim_set.min_priority)
@@ -695,13 +693,14 @@ cdef class Batch:
                 outcome.empty_claims.append(call)
                 continue
             share = min(call.limit, count - at)
-            for lease in leases[at:at + share]:
+            taken = leases[at:at + share]
+            for lease in taken:
                 lease._worker = call.worker
             # After a lost reply, less than half of the lease may be left. Then it is extended first.
             if (<Lease>leases[at])._expiry() - now < claim_set.visibility / 2:
-                outcome.stale_leases.append((call, leases[at:at + share]))
+                outcome.stale_leases.append((call, taken))
             elif call.wants_list:
-                call._succeed(leases[at:at + share])
+                call._succeed(taken)
             else:
                 call._succeed(leases[at])
             at += share
@@ -748,10 +747,6 @@ cdef object _min_seq(list calls):
 
 cdef object _max_seq(list calls):
     return max([(<Settlement>call).lease.seq for call in calls])
-
-
-def _seq_of(row):
-    return row[SEQ]
 
 
 def _claim_order_key(row):

@@ -1,5 +1,8 @@
 # Reads and checks the rows that claims return.
 
+cdef enum:
+    MAX_STORED_PRIORITY = 999
+
 
 cdef list _json_list(object text, Py_ssize_t length, str what):
     try:
@@ -17,15 +20,53 @@ cdef list _lease_row(list small, object event, object published_at, object lock_
     return [seq, group, event, rank, headers, published_at, key, attempts, lock_expiry, priority, turn, expires]
 
 
-cdef list _unpacked_leases(list rows, object lock_expiry):
-    # Give the rows of claim_heads the form that those of all other claims have.
+cdef Lease _read_lease(object small, object event, object published_at, double lock_expiry):
+    # Return the lease of a row of claim_heads, without its token. `small` is the list of `_lease_row` as JSON.
+    cdef Lease lease = _new_lease()
+    cdef Cursor cursor
+    _open_list(&cursor, small)
+    lease.seq = _read_integer(&cursor, LLONG_MAX, False, c',')
+    group = _read_value(&cursor)
+    lease.rank = _read_integer(&cursor, LLONG_MAX, False, c',')
+    headers = _read_value(&cursor)
+    key = _read_value(&cursor)
+    lease.attempts = <int>_read_integer(&cursor, INT_MAX, False, c',')
+    expires = _read_value(&cursor)
+    lease.priority = <int>_read_integer(&cursor, INT_MAX, True, c',')
+    lease.fence = _read_integer(&cursor, LLONG_MAX, True, c']')
+    _check_end(&cursor)
+    if not (type(group) is str and _is_optional_text(headers) and _is_optional_text(key)):
+        raise ValueError("the group, the headers and the key must be text")
+    if not (_is_optional_number(published_at) and _is_optional_number(expires)):
+        raise ValueError("each time must be a number")
+    lease.group_id = group
+    lease.key = key
+    lease._headers = headers
+    lease._raw = event
+    lease.published_at = float(published_at) if type(published_at) is int else published_at
+    lease._message_expiry = 0.0 if expires is None else <double>expires
+    lease._expires_at = lock_expiry
+    return lease
+
+
+cdef list _unpacked_leases(list rows, double lock_expiry):
+    # Turn the rows of claim_heads into leases. Those of all other claims have a column for each field, and stay rows.
     cdef list found = []
-    for row in rows:
-        if type(row) is list and len(<list>row) == 3:
-            small, event, published_at = <list>row
-            row = _lease_row(_json_list(small, SMALL_FIELDS, "a claimed row"), event, published_at, lock_expiry)
-        found.append(row)
+    try:
+        for row in rows:
+            if type(row) is list and len(<list>row) == 3:
+                small, event, published_at = <list>row
+                row = _read_lease(small, event, published_at, lock_expiry)
+            found.append(row)
+    except (ValueError, TypeError) as error:
+        raise MalformedReply(f"a claimed row: {error}") from None
     return found
+
+
+cdef list _row_of(Lease lease):
+    small = [lease.seq, lease.group_id, lease.rank, lease._headers, lease.key, lease.attempts, lease._message_expiry or None,
+             lease.priority, lease.fence]
+    return _lease_row(small, lease._raw, lease.published_at, lease._expires_at)
 
 
 cdef list _unpacked_runs(list rows, object lock_expiry):
@@ -80,12 +121,17 @@ cdef object _exact_time(object seconds, object rest):
 cdef int _check_run_row(object row) except -1:
     # A lease row with the due time before its last field.
     if (type(row) is not list or len(<list>row) != CLAIMED_FIELDS + 1 or type(row[TURN]) is not int
-            or type(row[DUE]) not in (int, float) or type(row[DUE + 1]) not in (int, float, type(None))):
+            or not _is_number(row[DUE]) or not _is_optional_number(row[DUE + 1])):
         raise MalformedReply("a row of a run is not what it should be")
     return _check_lease_fields(row)
 
 
 cdef int _check_lease_row(object row) except -1:
+    if type(row) is Lease:
+        # `_read_lease` has checked the other fields.
+        if type((<Lease>row)._raw) is not str or not 0 <= (<Lease>row).priority <= MAX_STORED_PRIORITY:
+            raise MalformedReply("a claimed row has no event, or an impossible priority")
+        return 0
     if type(row) is not list or len(<list>row) != CLAIMED_FIELDS:
         raise MalformedReply("a claimed row is not what it should be")
     return _check_lease_fields(row)
@@ -99,22 +145,30 @@ cdef inline bint _fits(object number, long long highest) except -1:
     return -1 - highest <= PyLong_AsLongLongAndOverflow(number, &overflow) <= highest and not overflow
 
 
+cdef inline bint _is_number(object value) noexcept:
+    return type(value) is float or type(value) is int
+
+
+cdef inline bint _is_optional_number(object value) noexcept:
+    return value is None or _is_number(value)
+
+
+cdef inline bint _is_optional_text(object value) noexcept:
+    return value is None or type(value) is str
+
+
 cdef int _check_lease_fields(list r) except -1:
-    if not (_fits(r[SEQ], LLONG_MAX) and _fits(r[ATTEMPTS], LLONG_MAX) and _fits(r[RANK], LLONG_MAX)):
+    priority, turn = r[PRIORITY], r[TURN]
+    if not (_fits(r[SEQ], LLONG_MAX) and _fits(r[RANK], LLONG_MAX)):
         raise MalformedReply("a claimed row has no number where one belongs")
-    if not _fits(r[ATTEMPTS], 0x7FFFFFFF):
+    if not _fits(r[ATTEMPTS], INT_MAX):
         raise MalformedReply("a claimed row has an impossible attempt count")
-    if (type(r[GROUP_ID]) is not str or type(r[EVENT]) is not str or type(r[HEADERS]) not in (str, type(None))
-            or type(r[KEY]) not in (str, type(None))):
+    if not (type(r[GROUP_ID]) is str and type(r[EVENT]) is str and _is_optional_text(r[HEADERS]) and _is_optional_text(r[KEY])):
         raise MalformedReply("a claimed row has no text where it belongs")
-    if type(r[LOCK_EXPIRY]) not in (int, float) or type(r[PUBLISHED_AT]) not in (int, float, type(None)):
+    if not (_is_number(r[LOCK_EXPIRY]) and _is_optional_number(r[PUBLISHED_AT]) and _is_optional_number(r[MESSAGE_EXPIRY])):
         raise MalformedReply("a claimed row has no time where one belongs")
-    if type(r[MESSAGE_EXPIRY]) not in (int, float, type(None)):
-        raise MalformedReply("a claimed row has no time where one belongs")
-    if type(r[PRIORITY]) not in (int, type(None)) or type(r[TURN]) not in (int, type(None)):
-        raise MalformedReply("a claimed row has no group")
-    if r[PRIORITY] is not None and not 0 <= r[PRIORITY] < 1000:
+    if priority is not None and _small_int(priority, MAX_STORED_PRIORITY) < 0:
         raise MalformedReply("a claimed row has an impossible priority")
-    if r[TURN] is not None and not _fits(r[TURN], LLONG_MAX):
+    if turn is not None and not _fits(turn, LLONG_MAX):
         raise MalformedReply("a claimed row has an impossible turn")
     return 0

@@ -145,7 +145,7 @@ def encode_reply(str lane not None, long long number, Reply reply, bint in_doubt
 def decode_reply_of_hub(list fields not None):
     """Return the reply that `encode_reply` encoded, after lane and number."""
     cdef Reply reply = Reply.__new__(Reply)
-    reply.base, reply.time, reply.hint, lost_acks, lost_others, known, reply.claimed = fields
+    reply.base, reply.time, reply.hint, lost_acks, lost_others, known, reply.found = fields
     reply.lost_acks, reply.lost_others, reply.known_seqs = set(lost_acks), set(lost_others), dict(known)
     return reply
 

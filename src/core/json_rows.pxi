@@ -6,32 +6,8 @@ from cpython.mem cimport PyMem_Free, PyMem_Malloc, PyMem_Realloc
 
 cdef enum:
     FIRST_ROOM = 1 << 12
-    # Space for the longest escape of a byte: two backslashes, u and four digits.
-    MAX_ESCAPE = 8
     # Reserve space for this many string bytes at once.
     CHUNK = 1 << 12
-
-cdef struct Escape:
-    unsigned char size
-    char text[MAX_ESCAPE]
-
-# The escape of each byte in JSON text, and in JSON text inside a JSON string.
-cdef Escape _ESCAPES[2][256]
-
-
-cdef int _set_escapes() except -1:
-    cdef bytes once, twice
-    cdef int byte
-    for byte in range(256):
-        once = _dumps(chr(byte))[1:-1] if byte < 128 else bytes([byte])
-        twice = _dumps(once.decode())[1:-1] if byte < 128 else once
-        for level, escape in enumerate((once, twice)):
-            _ESCAPES[level][byte].size = len(escape)
-            memcpy(_ESCAPES[level][byte].text, PyBytes_AS_STRING(escape), len(escape))
-    return 0
-
-
-_set_escapes()
 
 
 @cython.final
@@ -56,17 +32,18 @@ cdef class _JsonObject:
     def __dealloc__(self):
         PyMem_Free(self.data)
 
-    cdef int _reserve(self, Py_ssize_t more) except -1:
-        cdef char* data
-        if self.size + more > self.room:
-            self.room += self.room // 2 + more
-            data = <char*>PyMem_Realloc(self.data, self.room)
-            if data == NULL:
-                raise MemoryError()
-            self.data = data
+    cdef inline int _reserve(self, Py_ssize_t more) except -1:
+        return self._grow(more) if self.size + more > self.room else 0
+
+    cdef int _grow(self, Py_ssize_t more) except -1:
+        self.room += self.room // 2 + more
+        cdef char* data = <char*>PyMem_Realloc(self.data, self.room)
+        if data == NULL:
+            raise MemoryError()
+        self.data = data
         return 0
 
-    cdef int _put(self, const char* text, Py_ssize_t size) except -1:
+    cdef inline int _put(self, const char* text, Py_ssize_t size) except -1:
         self._reserve(size)
         memcpy(self.data + self.size, text, size)
         self.size += size
@@ -86,21 +63,13 @@ cdef class _JsonObject:
 
     cdef int add_string(self, const char* text, Py_ssize_t size) except -1:
         # The text is UTF-8.
-        cdef Py_ssize_t i, piece
-        cdef char* out
-        cdef const Escape* escape
-        cdef const Escape* table = _ESCAPES[1 if self.nested else 0]
+        cdef Py_ssize_t piece
+        cdef const Escapes* escapes = &_ESCAPES[1 if self.nested else 0]
         self._quote()
         while size > 0:
             piece = size if size < CHUNK else CHUNK
             self._reserve(piece * MAX_ESCAPE)
-            out = self.data + self.size
-            for i in range(piece):
-                escape = &table[<unsigned char>text[i]]
-                # A fixed-size copy takes two instructions. The next copy overwrites the excess.
-                memcpy(out, escape.text, MAX_ESCAPE)
-                out += escape.size
-            self.size = out - self.data
+            self.size = _escape(self.data + self.size, text, text + piece, escapes) - self.data
             text += piece
             size -= piece
         return self._quote()
@@ -123,6 +92,11 @@ cdef object _events_by_group(list calls, bint nested):
     # {group:event,..}
     cdef _JsonObject events = _JsonObject.__new__(_JsonObject, nested)
     cdef Publish call
+    cdef Py_ssize_t size = 0
+    for call in calls:
+        size += call.size
+    # Growing would copy the text. The escapes of a typical event add half of its size.
+    events._reserve(size + size // 2)
     for call in calls:
         events.add_key(call.group)
         events.add_string(PyBytes_AS_STRING(call.data), PyBytes_GET_SIZE(call.data))

@@ -150,7 +150,8 @@ cdef str _in_field(object value, object is_bad):
 
 cdef bytes _event_json(object event):
     # Some dicts answer to each name of an attribute.
-    if type(event) not in _PLAIN and hasattr(type(event) if isinstance(event, dict) else event, "model_dump_json"):
+    if (type(event) is not dict and type(event) not in _PLAIN
+            and hasattr(type(event) if isinstance(event, dict) else event, "model_dump_json")):
         return _encoded_by_user(model_json(event), False)
     try:
         return dump_json(event)
@@ -162,7 +163,7 @@ cdef bytes _event_json(object event):
             "pass the option encode=") from error
 
 
-cdef tuple _PLAIN = (dict, list, str, int, float, bool, type(None))
+cdef tuple _PLAIN = (list, str, int, float, bool, type(None))
 
 
 def row_json(row, /):

@@ -215,12 +215,16 @@ cdef class Lease:
 def has_expired(Lease lease not None):
     """Return whether the `expires` of a message has passed since its first claim, so that no handler must get it."""
     # JSON may have rounded the time. If the database disagreed, the message would be claimed again and again.
-    return lease._message_expiry != 0 and <double>lease._clock() > lease._message_expiry + 1e-5
+    return _may_expire(lease) and <double>lease._clock() > lease._message_expiry + 1e-5
 
 
 def may_expire(Lease lease not None):
     """Return whether this is the first claim of a message that has `expires`."""
-    return lease._message_expiry != 0
+    return _may_expire(lease)
+
+
+cdef inline bint _may_expire(Lease lease) noexcept:
+    return lease.attempts == 1 and lease._message_expiry != 0
 
 
 def event_size(Lease lease not None):
@@ -263,8 +267,15 @@ cdef void _fill_lease(Lease lease, tuple state) except *:
     lease._run_id = _run_id_of(lease.token)
 
 
-cdef Lease _lease_from_row(list row, str token, object decode, object clock, bint of_run=False):
+cdef inline Lease _new_lease():
     cdef Lease lease = Lease.__new__(Lease)
+    # A new lease cannot be part of a cycle. Untracking it saves the garbage collector time in large claims.
+    PyObject_GC_UnTrack(lease)
+    return lease
+
+
+cdef Lease _lease_from_row(list row, bint of_run):
+    cdef Lease lease = _new_lease()
     lease.seq = row[SEQ]
     lease.group_id = row[GROUP_ID]
     lease._raw = row[EVENT]
@@ -276,14 +287,28 @@ cdef Lease _lease_from_row(list row, str token, object decode, object clock, bin
     lease._expires_at = row[LOCK_EXPIRY]
     lease.priority = 0 if row[PRIORITY] is None else row[PRIORITY]
     lease.fence = 0 if row[TURN] is None else row[TURN]
-    if lease.attempts == 1 and len(row) > MESSAGE_EXPIRY + of_run:
+    if len(row) > MESSAGE_EXPIRY + of_run:
         lease._message_expiry = row[MESSAGE_EXPIRY + of_run] or 0.0
-    lease.token = token
-    lease._decode = decode
-    lease._clock = clock
-    # A new lease cannot be part of a cycle. Untracking it saves the garbage collector time in large claims.
-    PyObject_GC_UnTrack(lease)
     return lease
+
+
+cdef list _heads_from_rows(list rows, str token, object decode, object clock):
+    # Return leases in the order of their seqs. `rows` is one of `Reply.found`.
+    cdef Lease lease
+    cdef list leases = []
+    cdef long long last = 0
+    cdef bint is_sorted = True
+    for row in rows:
+        lease = <Lease>row if type(row) is Lease else _lease_from_row(row, False)
+        lease.token, lease._decode, lease._clock = token, decode, clock
+        is_sorted &= last <= lease.seq
+        last = lease.seq
+        leases.append(lease)
+    return leases if is_sorted else sorted(leases, key=_seq_of)
+
+
+def _seq_of(Lease lease not None, /):
+    return lease.seq
 
 
 cdef list _runs_from_rows(list rows, str claim_token, bint is_workers, object decode, object clock):
@@ -297,7 +322,8 @@ cdef list _runs_from_rows(list rows, str claim_token, bint is_workers, object de
             term = SharedExpiry.__new__(SharedExpiry)
             term.ends_at = row[LOCK_EXPIRY]
             token = f"{claim_token}{row[SEQ]}+{row[TURN]}" if is_workers else f"{claim_token}{row[TURN]}"
-        lease = _lease_from_row(row, token, decode, clock, True)
+        lease = _lease_from_row(row, True)
+        lease.token, lease._decode, lease._clock = token, decode, clock
         lease._run_id = lease.fence
         lease._place = term.length
         lease._term = term

@@ -17,11 +17,11 @@ cdef class OperationQueue:
         self.items = items
         self.head = 0
 
-    cdef int append(self, object call) except -1:
+    cdef inline int append(self, object call) except -1:
         self.items.append(call)
         return 0
 
-    cdef Py_ssize_t size(self):
+    cdef inline Py_ssize_t size(self) noexcept:
         return len(self.items) - self.head
 
     cdef int cut(self, Py_ssize_t upto, list kept) except -1:

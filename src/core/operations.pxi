@@ -390,7 +390,7 @@ cdef class Settlement(Operation):
         return LeaseLost(self.lease.seq, self.lease.group_id, _OPERATION_NAMES[self.op])
 
     cdef Py_ssize_t _size(self) except -1:
-        size = len(self.lease.group_id) + len(self.lease.token) + 24
+        cdef Py_ssize_t size = len(self.lease.group_id) + len(self.lease.token) + 24
         if type(self.argument) is str:
             size += len(<str>self.argument)
         return size if self.error is None else size + len(<str>self.error)

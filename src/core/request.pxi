@@ -116,8 +116,8 @@ cdef class Reply:
     `base` is the last seq before those of its messages, `time` is the queue's time, and `hint` the highest priority that
     may have work, or -1. `TIMER_DUE` is added if a timer is due. The sets have the positions of the lost settlements. An ack
     that was out of order in its run is also listed as -1-position. `known_seqs` has the seqs of the messages with a dedup
-    id, by their positions. `claimed` has the rows of each claim set. `answer` is the text of a request on a user table, or
-    the row of an admin operation.
+    id, by their positions. `found` has the leases or rows of each claim set. `answer` is the text of a request on a user
+    table, or the row of an admin operation.
     """
 
     cdef readonly object base
@@ -126,5 +126,14 @@ cdef class Reply:
     cdef readonly set lost_acks
     cdef readonly set lost_others
     cdef readonly dict known_seqs
-    cdef readonly list claimed
+    cdef list found
     cdef readonly object answer
+
+    @property
+    def claimed(self):
+        """The rows of each claim set, as a hub passes them on."""
+        return [[_row_of(one) if type(one) is Lease else one for one in rows] for rows in self.found]
+
+    @claimed.setter
+    def claimed(self, list found):
+        self.found = found

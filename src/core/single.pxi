@@ -21,17 +21,17 @@ cdef class SingleProgram(StatementList):
         """Return a list with the reply. `slots` has the rows of each statement."""
         cdef Reply reply = Reply.__new__(Reply)
         cdef list outcome = slots[-1][0]
-        reply.lost_acks, reply.lost_others, reply.known_seqs, reply.claimed = set(), set(), {}, []
+        reply.lost_acks, reply.lost_others, reply.known_seqs, reply.found = set(), set(), {}, []
         seq, reply.time, hint = outcome[0], outcome[-2], outcome[-1]
         if self.publishes:
             reply.base = seq - 1
         if self.acks and not slots[self.ack_slot]:
             reply.lost_acks.add(0)
         if self.claims_one:
-            reply.claimed.append([] if seq is None else [outcome[:CLAIMED_FIELDS]])
+            reply.found.append([] if seq is None else [outcome[:CLAIMED_FIELDS]])
         elif self.claims:
-            reply.claimed.append(_unpacked_leases(slots[-2], reply.time + self.visibility))
-        reply.hint = self.texts.state.take_hint(hint, self.claims and not reply.claimed[0])
+            reply.found.append(_unpacked_leases(slots[-2], reply.time + self.visibility))
+        reply.hint = self.texts.state.take_hint(hint, self.claims and not reply.found[0])
         return [reply]
 
     cdef int _publish(self, Publish call) except -1:
