@@ -25,7 +25,7 @@ from rqfast.sql import Statements
 from ..harness.workload import HOLDER, VISIBILITY, Work
 from .program import MAX_BYTES, MAX_ROWS, WINDOW, texts_of
 
-LANE, NOW = "0123456789abcdef", 1_800_000_000.0
+LANE = "0123456789abcdef"
 MAX_GROUP, MAX_EVENT = 1024, 16 << 20
 NUMBERS = (float, int)
 LEASE_FIELDS = attrgetter(
@@ -115,23 +115,26 @@ class Exchange:
 
 
 class Template:
-    """The statements of a request of the core, with gaps for the parameters that depend on the messages."""
+    """The statements of a request of the core, with gaps for the parameters that depend on the messages.
 
-    def __init__(self, request: bytes, parameters: list[str]) -> None:
+    Each parameter is already a JSON string, so it is encoded once however many statements take it.
+    """
+
+    def __init__(self, request: bytes, parameters: list[bytes]) -> None:
         self._statements = [[orjson.Fragment(dumps(text)), *values] for text, *values in loads(request)]
         # Each JSON parameter must be among those given, so that plain Python takes none of them ready-made.
         self._gaps = [
-            (statement, position, parameters.index(value))
+            (statement, position, parameters.index(dumps(value)))
             for statement in self._statements
             for position, value in enumerate(statement)
             if isinstance(value, str) and value.startswith(("[", "{"))
         ]
         assert len({index for _, _, index in self._gaps}) == len(parameters), "the core does not send a parameter"
 
-    def exchange(self, parameters: list[str], send: Send) -> tuple[list[Any], list[Any], float]:
+    def exchange(self, parameters: list[bytes], send: Send) -> tuple[list[Any], list[Any], float]:
         """Return the results of the statements, the row of the lane, and the time of the queue."""
         for statement, position, index in self._gaps:
-            statement[position] = parameters[index]
+            statement[position] = orjson.Fragment(parameters[index])
         reply = loads(send(dumps(self._statements)))
         if "error" in reply or any("error" in result for result in reply["results"]):
             raise RuntimeError(reply)
@@ -148,26 +151,36 @@ class PlainLease:
     )  # fmt: skip
 
 
-def publish_parameters(rows: Rows) -> list[str]:
+def parameter_of(value: Any, option: int = 0) -> bytes:
+    return dumps(dumps(value, option=option).decode())
+
+
+def publish_parameters(rows: Rows) -> list[bytes]:
     groups = {group: 0 for group, _ in rows}
     keys = {}
     for group in groups:
-        if type(group) is not str or not 0 < len(group.encode()) <= MAX_GROUP or "\0" in group:
+        if type(group) is not str or not 0 < len(name := group.encode()) <= MAX_GROUP or "\0" in group:
             raise ValueError(f"group_id must have 1 to {MAX_GROUP} bytes and no NUL")
-        keys[group] = b",%b:" % dumps(group)
+        keys[group] = b"\0,\0%b\0:\0" % name
     if _core.MAX_CACHED_GROUPS < len(groups) <= len(rows) // 2:
         raise ValueError("the core would sort these messages by group; use fewer groups, or one for each message")
-    # The keys of this JSON object repeat, so a dict cannot hold it.
-    messages = bytearray()
+    # The keys of this JSON object repeat, so a dict cannot hold it. Escaping the whole text at once is also faster than
+    # orjson. Until then, NUL stands for the quotes around groups and events.
+    text = bytearray()
     for group, event in rows:
         data = dumps(event)
         if len(data) > MAX_EVENT:
             raise ValueError(f"event must have at most {MAX_EVENT} bytes")
-        messages += keys[group]
-        messages += dumps(data.decode())
-    messages[:1] = b"{"
-    messages += b"}"
-    return [messages.decode(), dumps(groups).decode()]
+        text += keys[group]
+        text += data
+    del text[:2]
+    if b"\\" in text:
+        text = text.replace(b"\\", b"\\" * 4)
+    text = text.replace(b'"', rb"\\\"").replace(b"\0", rb"\"")
+    if not all(map(str.isprintable, groups)):
+        for code in range(1, 32):
+            text = text.replace(bytes([code]), b"\\" + dumps(chr(code))[1:-1])
+    return [b"".join((b'"{', text, rb'\"}"')), parameter_of(groups)]
 
 
 def plain_leases(rows: list[Any], token: str, expires_at: float) -> list[Any]:
@@ -201,7 +214,7 @@ def plain_leases(rows: list[Any], token: str, expires_at: float) -> list[Any]:
     return leases
 
 
-def ack_parameters(leases: list[Any]) -> list[str]:
+def ack_parameters(leases: list[Any]) -> list[bytes]:
     seqs = [lease.seq for lease in leases]
     if len(set(seqs)) < len(seqs):
         raise ValueError("a request must settle each message only once")
@@ -213,7 +226,7 @@ def ack_parameters(leases: list[Any]) -> list[str]:
             of_token = tokens.setdefault(token, {})
         of_token[lease.seq] = group = lease.group_id
         groups[group] = 0
-    return [dumps(seqs).decode(), dumps(tokens, option=orjson.OPT_NON_STR_KEYS).decode(), dumps(groups).decode()]
+    return [parameter_of(seqs), parameter_of(tokens, orjson.OPT_NON_STR_KEYS), parameter_of(groups)]
 
 
 @contextmanager
@@ -298,55 +311,3 @@ def ack_row(side: str, work: Work) -> Timed:
 
 # Each takes the side, "core" or "python".
 ROWS: dict[str, Callable[[str, Work], Timed]] = {"publish": publish_row, "leases": leases_row, "ack": ack_row}
-
-
-class WithCore:
-    """The core's way from arguments to seqs. Each request is the first one of its lane."""
-
-    def __init__(self) -> None:
-        self._texts = texts_of(None)
-        self._batcher = _core.Batcher(MAX_ROWS, MAX_BYTES)
-
-    def publish(self, rows: Rows, send: Send) -> list[int]:
-        make, add, seqs = _core.make_simple_publish, self._batcher.add, _core.ResultSlot()
-        calls = [make(group, event, 0, 0, 0, None, None, None, None) for group, event in rows]
-        _core.collect_results(seqs, calls, NOW)
-        for call in calls:
-            add(call)
-        batch = self._batcher.next_batch()
-        program = _core.merge(self._texts, [batch.request(self._texts, LANE, 1, WINDOW, HOLDER)])
-        results, error = _core.decode_reply(send(_core.encode_program(program.statements(NOW))))
-        if error or _core.slot_errors(results):
-            raise RuntimeError(error or results)
-        batch.resolve(program.replies(_core.result_rows(results))[0], NOW, None, None)
-        self._batcher.finish(batch)
-        return seqs.result()
-
-
-class InPython:
-    """The same in Python. It keeps no state for each call, which the core needs for retries and timeouts."""
-
-    def __init__(self, sample: bytes) -> None:
-        """Take the texts of the statements from a request of the core."""
-        self._texts = [orjson.Fragment(orjson.dumps(text)) for text, *_ in orjson.loads(sample)]
-
-    def publish(self, rows: Rows, send: Send) -> list[int]:
-        dumps, pairs, groups = orjson.dumps, [], {}
-        for group, event in rows:
-            if not isinstance(group, str) or not 0 < len(group.encode()) <= MAX_GROUP or "\0" in group:
-                raise ValueError(f"group_id must have 1 to {MAX_GROUP} bytes and no NUL")
-            data = dumps(event)
-            if len(data) > MAX_EVENT:
-                raise ValueError(f"event must have at most {MAX_EVENT} bytes")
-            # The rows are a JSON object whose keys repeat, so a dict cannot hold them.
-            pairs.append(dumps(group) + b":" + dumps(data.decode()))
-            groups[group] = 0
-        messages = (b"{" + b",".join(pairs) + b"}").decode()
-        parameters = [LANE, 1, NOW], [NOW, 0, 0.0], [messages], [dumps(groups).decode()], [LANE]
-        reply = orjson.loads(
-            send(dumps([[text, *values] for text, values in zip(self._texts, parameters, strict=True)]))
-        )
-        if "error" in reply or any("error" in result for result in reply["results"]):
-            raise RuntimeError(reply)
-        base = orjson.loads(reply["results"][-1]["values"][0][0])[1]
-        return list(range(base + 1, base + 1 + len(rows)))
