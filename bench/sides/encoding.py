@@ -69,8 +69,7 @@ class CoreClient:
         return leases.result()
 
     def ack(self, leases: list[Any], send: Send) -> list[Any]:
-        settlement, ack, errors = _core.Settlement, _core.ACK, _core.ResultSlot()
-        calls = [settlement(lease, ack) for lease in leases]
+        calls, errors = _core.acks_of(leases), _core.ResultSlot()
         _core.collect_results(errors, calls, self._now)
         self._batcher.take_in(deque([calls]))
         self._exchange(send)

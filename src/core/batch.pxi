@@ -6,6 +6,8 @@ MAX_RUNS = 16
 # Each group has its own page of the index, and rqlite's cache has 500 pages for everything.
 MAX_CACHED_GROUPS = 400
 
+cdef long long _listings = 0
+
 
 @cython.final
 cdef class ReplySummary:
@@ -67,7 +69,9 @@ cdef class Batch:
     cdef Py_ssize_t risky
     cdef readonly bint exclusive
     cdef readonly AdminOperation admin
+    # None as long as each seq is above the highest one so far, and so cannot repeat.
     cdef set settled_seqs
+    cdef long long highest_settled
     cdef set dedup_ids
     cdef dict publish_groups
     cdef bint has_options
@@ -86,7 +90,6 @@ cdef class Batch:
         self.publishes = []
         self.claim_sets = []
         self.transactions = []
-        self.settled_seqs = set()
         self.dedup_ids = set()
         self.publish_groups = {}
 
@@ -322,10 +325,20 @@ cdef class Batch:
         else:
             self.others.append(call)
         call.is_sent = True
-        self.settled_seqs.add(call.lease.seq)
+        self.highest_settled = max(self.highest_settled, call.lease.seq)
+        if self.settled_seqs is not None:
+            self.settled_seqs.add(call.lease.seq)
         self.rows += 1
         self.size += call._size()
         return 0
+
+    cdef bint settles(self, long long seq) except -1:
+        cdef Settlement call
+        if seq > self.highest_settled:
+            return False
+        if self.settled_seqs is None:
+            self.settled_seqs = {call.lease.seq for call in self.acks + self.others}
+        return seq in self.settled_seqs
 
     cdef int add_publish(self, Publish call, bint seen=False) except -1:
         # `seen`: its group is in the batch.
@@ -454,14 +467,14 @@ cdef class Batch:
 
     cdef int _add_settlements(self, Request request) except -1:
         cdef Settlement call
-        cdef dict groups = {}
         cdef list rows = []
         if self.acks:
             request.ack_count = len(self.acks)
-            request.ack_rows = self._ack_rows()
+            request.acked = []
             for call in self.acks:
+                call.position = len(request.acked)
+                request.acked.append(call.lease)
                 request.acks_runs = request.acks_runs or call.lease._run_id != 0
-                groups[call.lease.group_id] = 0
             if request.acks_runs:
                 self._sort_run_acks(request)
         if self.others:
@@ -469,17 +482,16 @@ cdef class Batch:
             request.low, request.high = _min_seq(self.others), _max_seq(self.others)
             for call in self.others:
                 call.position = len(rows)
-                rows.append((call.lease.seq, call._token(), call.lease.group_id, call.op, call._argument()))
+                rows.append((call.lease.seq, call.lease._sent_token(), call.lease.group_id, call.op, call._argument()))
                 if call.lease._run_id:
                     request.settles_runs = True
                     request.touched_runs.append(call.lease.token)
                     rows[-1] += (call.lease._run_id,)
-                groups[call.lease.group_id] = 0
                 request.buries = request.buries or call.op == OP_DEAD
                 request.refunds = request.refunds or _is_unused(rows[-1])
                 request.defers = request.defers or call.op == OP_DEFER
             request.others = _json(rows)
-        request.settled_groups = groups
+        request.settled_groups = _groups_of(self.acks + self.others)
         return 0
 
     cdef int _sort_run_acks(self, Request request) except -1:
@@ -502,15 +514,6 @@ cdef class Batch:
             is_whole = is_ordered and len(leases) == (<Lease>leases[0])._term.length
             (request.whole_runs if is_whole else request.touched_runs).append(token)
         return 0
-
-    cdef list _ack_rows(self):
-        cdef Settlement call
-        cdef list rows = []
-        for call in self.acks:
-            call.position = len(rows)
-            row = call.lease.seq, call._token(), call.lease.group_id
-            rows.append(row + (call.lease._run_id,) if call.lease._run_id else row)
-        return rows
 
     cdef int _add_publishes(self, Request request, double window) except -1:
         cdef Publish call
@@ -706,6 +709,22 @@ cdef class Batch:
             at += share
         outcome.to_unclaim += leases[at:]
         return 0
+
+
+cdef list _groups_of(list settlements):
+    # Return each group once. Only the one call of a lone batch has no state of its group.
+    global _listings
+    cdef Settlement call
+    cdef list groups = []
+    _listings += 1
+    cdef long long listing = _listings
+    for call in settlements:
+        if call.group_state is not None:
+            if call.group_state.listing == listing:
+                continue
+            call.group_state.listing = listing
+        groups.append(call.lease.group_id)
+    return groups
 
 
 cdef tuple _full_row(Publish call):

@@ -169,7 +169,7 @@ cdef class BatchFiller:
     cdef bint _try_add_settlement(self, Settlement call) except -1:
         cdef GroupState state = self._state(call)
         cdef int phase = PHASE_ACK if call.op == OP_ACK else PHASE_OTHER
-        if state.closed or phase < state.phase or call.lease.seq in self.batch.settled_seqs:
+        if state.closed or phase < state.phase or self.batch.settles(call.lease.seq):
             return False
         if phase == PHASE_OTHER and state.phase == PHASE_OTHER and not _can_merge(call, state):
             return False
@@ -195,7 +195,7 @@ cdef class BatchFiller:
             return False
         for settlement in transaction.settlements:
             state = self._state(settlement)
-            if state.closed or state.phase > PHASE_ACK or settlement.lease.seq in batch.settled_seqs:
+            if state.closed or state.phase > PHASE_ACK or batch.settles(settlement.lease.seq):
                 return False
         for publish in transaction.publishes:
             if not self._takes_publish(publish):

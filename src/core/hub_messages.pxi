@@ -33,6 +33,15 @@ cdef Publish _plain_publish(group, event):
     return call
 
 
+cdef Lease _acked_lease(row):
+    cdef Lease lease = _new_lease()
+    seq, token, group, turn = row[LEASE_SEQ], row[LEASE_TOKEN], row[LEASE_GROUP], row[ACK_TURN] if len(row) > ACK_TURN else 0
+    if not (_fits(seq, LLONG_MAX) and _fits(turn, LLONG_MAX) and type(token) is str and type(group) is str):
+        raise ValueError("the rows of the acks are not what they should be")
+    lease.seq, lease.token, lease.group_id, lease._run_id = seq, token, group, turn
+    return lease
+
+
 def encode_request(Request request not None):
     """Return a request as JSON, for a hub. Its texts must be plain, not those for HTTP.
 
@@ -48,7 +57,7 @@ def encode_request(Request request not None):
         publishes = [(call.group, call.text) for call in request.plain_publishes]
     return _dumps([
         request.lane, request.number,
-        request.ack_rows, _raw(request.others), settled, request.low, request.high,
+        request.acked and _ack_rows(request.acked), _raw(request.others), settled, request.low, request.high,
         [request.acks_runs, request.settles_runs, request.buries, request.defers],
         publishes, groups, request.has_options, request.has_dependents,
         _raw(request.dedup_ids), request.window,
@@ -75,12 +84,9 @@ def decode_request(list fields not None):
         # SQLite would end the name there, and it could be the lane of another client.
         raise ValueError("the name of the lane has a NUL character")
     request.settled_seqs = {row[LEASE_SEQ] for row in (acks or []) + (others or [])}
-    request.ack_rows, request.ack_count = acks, len(acks or ())
-    for row in acks or ():
-        if type(row[LEASE_SEQ]) is not int or type(row[LEASE_TOKEN]) is not str or type(row[LEASE_GROUP]) is not str:
-            raise ValueError("the rows of the acks are not what they should be")
+    request.acked, request.ack_count = acks and [_acked_lease(row) for row in acks], len(acks or ())
     request.others, request.other_count = _text(others), len(others or ())
-    request.settled_groups = None if settled is None else {row[0]: 0 for row in settled}
+    request.settled_groups = None if settled is None else list({row[0]: 0 for row in settled})
     request.low, request.high = low, high
     request.acks_runs, request.settles_runs, request.buries, request.defers = flags
     request.touched_runs = [row[LEASE_TOKEN] for row in (acks or []) + (others or []) if _run_id_of(row[LEASE_TOKEN])]

@@ -106,6 +106,10 @@ cdef class Lease:
     cdef double _expiry(self):
         return self._expires_at if self._term is None else self._term.ends_at
 
+    cdef str _sent_token(self):
+        # Parked messages have no token.
+        return "" if self.token == PARKED else self.token
+
     cdef int _extend(self, double ends_at) except -1:
         self._expires_at = ends_at
         if self._term is not None:

@@ -165,6 +165,8 @@ cdef class GroupState:
     cdef int other_op
     cdef str other_token
     cdef PyObject* other_many
+    # The last call of `_groups_of` that has listed it.
+    cdef long long listing
 
 
 # An operation is in a cycle once its error was raised, because the traceback refers to the caller's frame. So it must
@@ -402,10 +404,6 @@ cdef class Settlement(Operation):
             return self.argument, self.error, 1
         return (self.argument, self.error) if self.op == OP_DEAD or self.error is not None else self.argument
 
-    cdef str _token(self):
-        # Parked messages have no token.
-        return "" if self.lease.token == PARKED else self.lease.token
-
     cdef int _fail_lost(self, bint out_of_order=False) except -1:
         self.out_of_order = out_of_order
         if self.next_claim is not None:
@@ -552,6 +550,18 @@ cdef inline void _preload_operations(list calls, Py_ssize_t at) noexcept:
     if (<Operation>call).kind == IS_PUBLISH:
         preload(<PyObject*>(<Publish>call).group)
         preload(<PyObject*>(<Publish>call).data)
+
+
+def acks_of(leases not None):
+    """Return an ack for each lease (list)."""
+    cdef Settlement call
+    cdef list calls = []
+    for lease in leases:
+        call = Settlement.__new__(Settlement)
+        call.lease, call.op, call.argument = <Lease?>lease, OP_ACK, 0.0
+        call.has_grace = call.lease._is_workers
+        calls.append(call)
+    return calls
 
 
 def unclaim(Lease lease not None, double delay=0.0):

@@ -44,14 +44,14 @@ cdef class Program(StatementList):
 
     cdef int _settle(self) except -1:
         cdef list acks = [], others = [], low = [], high = [], needed_acks = [], needed_others = [], runs = []
-        cdef dict groups = {}
+        cdef list groups = []
         cdef bint settles_runs = False, buries = False, refunds = False
         cdef Py_ssize_t acks_before = 0, others_before = 0
         cdef Request request
         for request in self.requests:
             runs += request.touched_runs if len(self.requests) == 1 else request.touched_runs + request.whole_runs
             if request.ack_count:
-                acks += request.ack_rows
+                acks += request.acked
                 needed_acks += [place + acks_before for place in request.needed_acks]
                 acks_before += request.ack_count
             if request.other_count:
@@ -64,7 +64,7 @@ cdef class Program(StatementList):
                 buries = buries or request.buries
                 refunds = refunds or request.refunds
             if request.settled_groups is not None:
-                groups.update(request.settled_groups)
+                groups += request.settled_groups
         if not (acks or others or needed_acks or needed_others):
             return 0
         if runs:
@@ -94,7 +94,7 @@ cdef class Program(StatementList):
         if needed_acks or needed_others:
             self._add(GUARD, [self.lane, _json(needed_acks), _json(needed_others)])
         if groups:
-            names = _json(groups)
+            names = _group_names(groups if len(self.requests) == 1 else list(dict.fromkeys(groups)), self.texts.as_json)
             if acks:
                 self._add(GROUPS_DONE, [names])
             self._add(GROUPS_READY, [names])
@@ -104,20 +104,21 @@ cdef class Program(StatementList):
     cdef int _ack(self, list acks) except -1:
         # None keeps the position of an ack that other statements apply.
         cdef Request request
-        seqs = _json([None if row is None else row[LEASE_SEQ] for row in acks])
-        self._add(ACK_VERDICT, [seqs, self.lane, _by_token(acks)])
+        seqs = _seqs_of(acks, self.texts.as_json)
+        self._add(ACK_VERDICT, [seqs, self.lane, _by_token(acks, self.texts.as_json)])
         if any([request.acks_runs for request in self.requests]):
-            rows = _json(acks)
+            rows = _json(_ack_rows(acks))
             self._add(RUN_ACKS, [rows, self.lane])
             self._add(RUN_ACK_VERDICT, [rows, self.lane])
         return self._add(ACK_DELETE, [seqs, self.lane])
 
     cdef int _ack_with_ordered(self, Request request) except -1:
         cdef dict runs = request.ordered_runs
-        cdef list others = [None if row[LEASE_TOKEN] in runs else row for row in request.ack_rows]
+        cdef Lease lease
+        cdef list others = [None if lease.token in runs else lease for lease in request.acked]
         if any(others):
             self._ack(others)
-        seqs = _json([row[LEASE_SEQ] if row[LEASE_TOKEN] in runs else None for row in request.ack_rows])
+        seqs = _seqs_of([lease if lease.token in runs else None for lease in request.acked], self.texts.as_json)
         self._add(RUN_ORDERED_VERDICT, [seqs, self.lane, _json(runs)])
         self._add(ACK_DELETE, [seqs, self.lane])
         return self._add(RUN_LEASES, [_json(request.whole_runs)]) if request.whole_runs else 0
@@ -420,18 +421,6 @@ cdef object _join(list texts):
     return texts[0] if len(texts) == 1 else "[" + ",".join([text[1:-1] for text in texts]) + "]"
 
 
-cdef str _by_token(list acks):
-    # {token:{seq:group,..},..}
-    cdef dict tokens = {}, groups = None
-    token = None
-    for row in filter(None, acks):
-        if row[LEASE_TOKEN] is not token:
-            token = row[LEASE_TOKEN]
-            groups = tokens.setdefault(token, {})
-        groups[row[LEASE_SEQ]] = row[LEASE_GROUP]
-    return (<bytes>_dumps(tokens, option=orjson.OPT_NON_STR_KEYS)).decode()
-
-
 cdef list _shift_acks(list rows, Py_ssize_t before):
     # A message names the ack that it depends on by its position.
     return [row if row[TIED_ACK] is None else _with_field(row, TIED_ACK, row[TIED_ACK] + before) for row in rows]
@@ -466,7 +455,7 @@ cdef Reply _reply(list row, Py_ssize_t before, set lost_acks, set lost_others, d
     reply.lost_acks = lost_acks
     reply.lost_others = lost_others
     reply.known_seqs = known_seqs
-    reply.claimed = claimed
+    reply.found = claimed
     return reply
 
 

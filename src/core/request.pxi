@@ -43,8 +43,8 @@ cdef class Request:
 
     cdef readonly str lane
     cdef readonly long long number
-    # Settlements.
-    cdef list ack_rows
+    # Settlements. `acked` has the leases of the acks.
+    cdef list acked
     cdef Py_ssize_t ack_count
     cdef bint acks_runs
     # The seqs of each token whose acks are the first ones of its run, in order. A hub gets none.
@@ -60,8 +60,8 @@ cdef class Request:
     cdef bint buries
     cdef bint defers
     cdef bint refunds
-    # Only the keys count.
-    cdef dict settled_groups
+    # None of them occurs twice.
+    cdef list settled_groups
     # Messages. They are rows if any has options, else `Publish` objects.
     cdef list publishes
     cdef list plain_publishes
@@ -106,7 +106,7 @@ cdef class Request:
     @property
     def acks(self):
         """The rows of the acks as JSON."""
-        return _json(self.ack_rows or [])
+        return _json(_ack_rows(self.acked or []))
 
 
 @cython.final
@@ -133,7 +133,3 @@ cdef class Reply:
     def claimed(self):
         """The rows of each claim set, as a hub passes them on."""
         return [[_row_of(one) if type(one) is Lease else one for one in rows] for rows in self.found]
-
-    @claimed.setter
-    def claimed(self, list found):
-        self.found = found

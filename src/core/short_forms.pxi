@@ -32,7 +32,7 @@ cdef StoredProgram _stored_ack_or_claim(StatementTexts texts, Request request):
 
 cdef LoneProgram _lone_ack_or_claim(StatementTexts texts, Request request, object claimed_token):
     cdef ClaimSet claim
-    cdef list ack = list(request.ack_rows[0]) if request.ack_count else []
+    cdef list ack = list(_ack_row(request.acked[0])) if request.ack_count else []
     if not request.claims:
         has_hint = ack[LEASE_TOKEN] == claimed_token
         return _lone_program(texts, request, LONE_ACK, ack, texts.state.hint_after_ack) if has_hint else None
@@ -75,7 +75,7 @@ cdef bint _is_one_ack_or_claim(Request request, ClientState state) except -1:
     if request.ack_count > 1 or request.acks_runs:
         return False
     if request.ack_count:
-        _, token, group = request.ack_rows[0]
+        _, token, group = _ack_row(request.acked[0])
         if not (_stays_text(token) and _stays_text(group)):
             return False
     if not request.claims:

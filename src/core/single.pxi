@@ -44,7 +44,7 @@ cdef class SingleProgram(StatementList):
 
     cdef int _ack(self, Settlement call) except -1:
         self.acks, self.ack_slot = True, len(self.sql)
-        message = [call.lease.seq, call._token(), call.lease.group_id]
+        message = [call.lease.seq, call.lease._sent_token(), call.lease.group_id]
         self._add(SINGLE_HELD, message)
         self._add(SINGLE_ACK, message)
         self._add(SINGLE_READY, [call.lease.group_id])

@@ -34,7 +34,7 @@ cdef class StoredProgram(Program):
         cdef ClaimSet claim
         if request.ack_count:
             self._add_timed(
-                STORED_ACK_FIRST if request.claims else STORED_ACK, [self.lane, request.number, 0.0, *request.ack_rows[0]])
+                STORED_ACK_FIRST if request.claims else STORED_ACK, [self.lane, request.number, 0.0, *_ack_row(request.acked[0])])
         else:
             self._add_timed(LANE_STEP, [self.lane, request.number, 0.0])
             self._add_timed(STORED_TURN, [None, None, 0.0])

@@ -67,7 +67,7 @@ ROWS = {
     "publish": ("group", "event", "rank", "delay", "headers", "dedup_id", "ack", "key", "if_waiting", "expires"),
     # How the next two rows begin. Only leases of a run have a turn.
     "lease": ("seq", "token", "group"),
-    # `Batch._ack_rows`
+    # `_ack_row`
     "ack": ("seq", "token", "group", "turn"),
     # `Batch._add_settlements`. The argument is a number of seconds, a turn (`unclaim`), or one of the next two rows.
     "settle": ("seq", "token", "group", "op", "argument", "turn"),
@@ -83,6 +83,7 @@ ROWS = {
 cdef Py_ssize_t LEASE_SEQ = ROWS["lease"].index("seq")
 cdef Py_ssize_t LEASE_TOKEN = ROWS["lease"].index("token")
 cdef Py_ssize_t LEASE_GROUP = ROWS["lease"].index("group")
+cdef Py_ssize_t ACK_TURN = ROWS["ack"].index("turn")
 cdef Py_ssize_t SETTLE_OP = ROWS["settle"].index("op")
 cdef Py_ssize_t SETTLE_ARGUMENT = ROWS["settle"].index("argument")
 cdef Py_ssize_t UNSEEN_RETRY = len(ROWS["retry"])

@@ -84,7 +84,7 @@ def test_acks_are_written_as_orjson_writes_them(seed: int, as_json: bool) -> Non
         tokens: dict[str, dict[str, str]] = {}
         for lease in leases:
             tokens.setdefault(lease.token, {})[str(lease.seq)] = lease.group_id
-        parameters = parameters_of([_core.Settlement(lease, _core.ACK) for lease in leases], as_json)
+        parameters = parameters_of(_core.acks_of(leases), as_json)
         for expected in (seqs, tokens, {lease.group_id: 0 for lease in leases}):
             assert json_of(expected) in parameters
 

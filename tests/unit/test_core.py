@@ -36,6 +36,7 @@ from rqfast._core import (
     Settlement,
     StatementTexts,
     Transaction,
+    acks_of,
     decode_reply,
     encode_program,
     make_publish,
@@ -839,3 +840,18 @@ def test_calls_of_a_group_take_effect_in_their_order(made: list[Any], lanes: int
 @given(steps, st.integers(1, 3), st.integers(1, 6))
 def test_so_they_do_when_batches_are_small(made: list[Any], lanes: int, max_rows: int) -> None:
     run_steps(Bench(lanes, max_rows, 500), made)
+
+
+@pytest.mark.parametrize("seqs", [(1, 2, 2), (1, 2, 1), (2, 1, 1), (2, 1, 3, 3), (0, 0), (-1, -1)], ids=str)
+def test_a_batch_settles_a_seq_only_once_whatever_its_group(seqs: tuple[int, ...]) -> None:
+    batcher = Batcher(10, 1 << 20)
+    calls = [settle(f"g{position}", seq) for position, seq in enumerate(seqs)]
+    for call in calls:
+        batcher.add(call)
+    assert batches(batcher) == [calls[:-1], calls[-1:]]
+
+
+@pytest.mark.parametrize("value", [None, 7])
+def test_acks_need_leases(value: Any) -> None:
+    with pytest.raises(TypeError):
+        acks_of([value])

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 
 from .. import validation
 from .._core import (
-    ACK,
     DEAD,
     MAX_LARGE,
     NACK,
@@ -24,6 +23,7 @@ from .._core import (
     ResultReader,
     Settlement,
     Transaction,
+    acks_of,
     start_wait,
     unclaim,
 )
@@ -128,14 +128,14 @@ class WorkerApi:
 
     def ack_all(self, leases: list[Lease[Any]]) -> Future[list[BaseException | None]]:
         """Acknowledge messages. The result has None or the error for each."""
-        return self._dispatcher.submit_all([Settlement(lease, ACK) for lease in leases])
+        return self._dispatcher.submit_all(acks_of(leases))
 
     def ack_together(
         self, leases: list[Lease[Any]], publish: Sequence[PublishItem], with_statements: Sequence[Sequence[Any]]
     ) -> Future[list[BaseException | None]]:
         """Like `ack_all`, in one transaction with messages and statements."""
         with self._hooks.ack("ack_many", list(publish)) if self._hooks and publish else UNOBSERVED as sending:
-            calls = [Settlement(lease, ACK) for lease in leases]
+            calls = acks_of(leases)
             transaction = self._operations.transaction(calls, sending.messages(publish), with_statements)
             return sending.follow(self._dispatcher.submit_all(calls, transaction))
 
