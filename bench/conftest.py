@@ -16,7 +16,6 @@ from tests.support.link import Delays, milliseconds
 from tests.support.older import Older, build
 
 from .harness import selection
-from .harness.best import Best
 from .harness.compare import Comparison
 from .harness.machine import describe, pin_clients, syncs_per_second
 from .harness.report import Report, print_tables
@@ -214,12 +213,6 @@ def report() -> Report:
 def comparison(report: Report, server: Server, rounds: int) -> Comparison:
     """A comparison on this server."""
     return Comparison(report, server, rounds)
-
-
-@pytest.fixture(scope="session")
-def best() -> Best:
-    """The fastest setting of each other side."""
-    return Best()
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -21,7 +21,6 @@ from ..harness.workload import VISIBILITY, Work
 from ..reference import AsyncRqliteTransport, Event, statements
 from .transports import GROUPS, rows_of, transports_for
 
-CALLERS = (1, 8, 64, 256)
 PIECE = 5000
 
 Task: TypeAlias = Callable[[AsyncRqliteTransport, int], Coroutine[Any, Any, None]]
