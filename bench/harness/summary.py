@@ -53,7 +53,7 @@ class Summary:
             notes.append("Each rate is that of the median round.")
             notes += [f"These figures mean little, because {doubt}." for doubt in doubts]
         elif self._figures:
-            notes.append("Nothing was timed.")
+            notes.append("pytest-benchmark timed nothing.")
         if self._failed:
             notes.append(f"{len(self._failed)} of {len(self._figures)} entries failed, so their rates are missing.")
         return table + [line for note in notes for line in textwrap.wrap(note, WIDTH)]

@@ -118,7 +118,8 @@ def test_the_summary_of_one_side_without_rqlited_and_with_xdist(tmp_path):
 
 @pytest.mark.parametrize("option", ["--benchmark-disable", "--benchmark-skip"])
 def test_the_summary_says_that_nothing_was_timed(option):
-    assert summary_of(bench("bench/test_transports.py::test_core", option))[1].startswith("Nothing was timed.")
+    _, text = summary_of(bench("bench/test_transports.py::test_core", option))
+    assert text.startswith("pytest-benchmark timed nothing.")
 
 
 def test_a_comparison_fails_for_the_one_entry_that_is_slower(tmp_path):
