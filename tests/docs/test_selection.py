@@ -34,7 +34,7 @@ def collect(folder: Path, *arguments: str, rqlited: str = sys.executable) -> sub
     """List the tests of a normal run. None of them runs, so any program can stand for the server."""
     path = os.pathsep.join([str(ROOT), *filter(None, [os.environ.get("PYTHONPATH")])])
     return subprocess.run(
-        [sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider", *arguments],
+        [sys.executable, "-m", "pytest", "--collect-only", "-q", "-pno:cacheprovider", "-pno:randomly", *arguments],
         env=os.environ | {"RQFAST_ALL_TESTS": "", "RQFAST_RQLITED": rqlited, "PYTHONPATH": path},
         cwd=folder,
         capture_output=True,

@@ -564,7 +564,9 @@ def test_two(test_worker):
 
 
 @pytest.mark.slow
-def test_the_fixture_in_a_project_of_its_own(tmp_path: Path) -> None:
+def test_the_fixture_in_a_project_of_its_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Warnings are errors there, and those of other installed plugins would be too.
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     (tmp_path / "test_mine.py").write_text(MODULE, encoding="utf-8")
     ran = run_python(tmp_path, "-m", "pytest", "-q", "-p", "no:cacheprovider")
     assert ran.returncode == 0 and "2 passed" in ran.stdout, ran.stdout + ran.stderr
