@@ -53,6 +53,7 @@ cdef class Batch:
     Attributes:
         since: when the database last made progress for it, on the dispatcher's clock.
         first_passed: the number of the first call that its claims pass, because it still waits.
+        is_followed: whether other calls were left waiting when it was made.
     """
 
     cdef readonly Py_ssize_t rows
@@ -80,6 +81,7 @@ cdef class Batch:
     cdef bint has_dependents
     cdef public double since
     cdef readonly long long first_passed
+    cdef readonly bint is_followed
     # The lowest number among its messages.
     cdef long long first_made
 

@@ -107,6 +107,7 @@ cdef class Batcher:
                 break
             batch = self._take_admin()
         if batch is not None:
+            batch.is_followed = self.calls.queued() > 0
             self.in_flight.append(batch)
         return batch
 

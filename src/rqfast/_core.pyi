@@ -602,6 +602,7 @@ class Batch:
     adds_messages: bool
     since: float
     first_passed: int
+    is_followed: bool
     def given_back(self) -> list[Lease[Any]]: ...
     def __len__(self) -> int: ...
     @property

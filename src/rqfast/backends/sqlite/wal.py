@@ -22,6 +22,11 @@ BACK_OFF = 20
 MAX_BACK_OFF = 5.0
 # The bytes that the log adds to each page.
 FRAME_HEADER = 24
+# How many pages of the log start a checkpoint during an import. Its transactions change the same pages of the indexes
+# again and again, and a checkpoint copies only the last version of each.
+IMPORT_PAGES = 8000
+# The bytes that the log reaches for each page of such a limit. It ends with a whole transaction, so it is a bit longer.
+BYTES_A_PAGE = 5000
 
 
 def empty_log(db: sqlite3.Connection, *, wait: bool = False) -> bool:
@@ -57,35 +62,33 @@ class AutoCheckpoint:
     so each commit would be slower than the last. Therefore these checkpoints pause during such a read.
 
     Attributes:
-        pages: how many pages of the log start a checkpoint.
+        pages: how many pages of the log start a checkpoint, except during an import.
         usual_size: the bytes that the log reaches in normal use.
     """
 
     def __init__(self, path: str, synchronous: str) -> None:
         # With NORMAL, only checkpoints wait for the disk. The default of 1,000 pages is reached after about 150 claims.
         self.pages: int = 4000 if synchronous == "NORMAL" else 1000
-        # The log ends with a whole transaction, so it gets a little longer than SQLite's limit.
-        self.usual_size: int = self.pages * 5000
+        self.usual_size: int = self.pages * BYTES_A_PAGE
         self._log = f"{os.path.realpath(path)}-wal"
         self._last_size = 0
         self._may_be_paused = False
         self._check_at = -math.inf
 
-    def adjust(self, db: sqlite3.Connection) -> None:
-        """Pause or resume them. Hold the `WriteLock`, outside a transaction."""
+    def adjust(self, db: sqlite3.Connection, is_import: bool) -> None:
+        """Pause them, or set their limit. Hold the `WriteLock`, outside a transaction."""
         began = time.monotonic()
         if began < self._check_at:
             return
         before, self._last_size = self._last_size, file_size(self._log)
-        if not self._may_be_paused and self._last_size <= max(before, self.usual_size):
-            return
-        # If Ctrl-C interrupts this method, the next call must check again.
-        self._may_be_paused, is_blocked = True, False
-        with suppress(sqlite3.OperationalError):
-            [(_, logged, copied)] = db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-            is_blocked = logged > self.pages and not copied
-        pages = 0 if is_blocked else self.pages
-        db.execute(f"PRAGMA wal_autocheckpoint={pages}").fetchall()
+        pages, is_blocked = IMPORT_PAGES if is_import else self.pages, False
+        if self._may_be_paused or self._last_size > max(before, pages * BYTES_A_PAGE):
+            # If Ctrl-C interrupts this method, the next call must check again.
+            self._may_be_paused = True
+            with suppress(sqlite3.OperationalError):
+                [(_, logged, copied)] = db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+                is_blocked = logged > pages and not copied
+        db.execute(f"PRAGMA wal_autocheckpoint={0 if is_blocked else pages}").fetchall()
         self._may_be_paused = is_blocked
         if is_blocked:
             self._check_at = next_attempt(began)

@@ -12,13 +12,18 @@ from ..._core import Batch
 from ...sql import Statements
 from .connection import Connection
 from .errors import is_busy, is_full
+from .page_cache import PageCache
 from .reserve import FOLLOW_UP, NEW, NO_LOAD, Load, Reserve, Steps
 from .shrink import Shrinker
-from .space import INCREMENTAL, MB, pragma
+from .space import INCREMENTAL, MB, pragma, read_pages
 from .wal import AutoCheckpoint, empty_log
 
 # SQLite cuts a larger write-ahead log to this size when it starts again at its beginning.
 MAX_LOG = 64 * MB
+# A batch with this many new messages is part of an import if more calls wait behind it.
+IMPORT_ROWS = 1000
+# In a file with fewer bytes in use, a larger cache and log would cost an import more than they save.
+MIN_IMPORT_FILE = 16 * MB
 
 
 def _prepare(
@@ -61,6 +66,10 @@ def _load(adds: Batch | Load) -> Load:
     return Load(share, adds.size, adds.rows, adds.new_rows == adds.rows)
 
 
+def _import_continues(adds: Batch | Load) -> bool:
+    return isinstance(adds, Batch) and adds.is_followed and adds.new_rows >= IMPORT_ROWS
+
+
 class SqliteWriter:
     """The connection for writes. One thread may use it at a time.
 
@@ -74,6 +83,7 @@ class SqliteWriter:
         self._statements = statements
         self._busy_timeout = busy_timeout
         self._checkpoint = AutoCheckpoint(path, synchronous)
+        self._cache = PageCache()
         prepare = partial(_prepare, self._is_file, synchronous, self._checkpoint.pages, busy_timeout)
         self.connection: Connection = Connection(path, busy_timeout, prepare)
         self.reserve: Reserve = Reserve(path, statements)
@@ -106,14 +116,17 @@ class SqliteWriter:
     ) -> list[list[Any]]:
         # This runs again if a signal handler forks.
         rows.clear()
-        lock = self.connection.write_lock()
+        lock, is_import = self.connection.write_lock(), False
         try:
             for_turn, for_lock = timeouts or (self._busy_timeout, self._busy_timeout)
             lock.acquire(for_turn)
             must_measure = not self.reserve.is_trusted(adds.size)
-            if must_measure:
-                self._checkpoint.adjust(db)
             is_tight = must_measure and self.reserve.is_tight(adds.size)
+            if must_measure:
+                is_import = not is_tight and _import_continues(adds) and read_pages(db).used > MIN_IMPORT_FILE
+                self._checkpoint.adjust(db, is_import)
+            if is_import:
+                self._cache.enlarge(db)
             if not is_tight:
                 try:
                     self.connection.begin(for_lock)
@@ -125,14 +138,19 @@ class SqliteWriter:
                         raise
                     empty_log(db, wait=True)
             if is_tight:
+                # The reserve has room only for a commit of the usual cache.
+                self._cache.restore(db)
                 begin = partial(self.connection.begin, for_lock)
                 execute = partial(self._execute, db, self._leasing_at_once(program), rows)
                 self.reserve.write(db, _load(adds), Steps(begin, execute, partial(_commit, db, rows)))
         except BaseException:
+            is_import = False
             self.connection.roll_back()
             raise
         finally:
             lock.release()
+            if not is_import:
+                self._cache.restore(db)
         self.shrinker.note_added(db, adds.size)
         if must_measure and self._is_file:
             self.reserve.note_event(adds.size // adds.rows)
