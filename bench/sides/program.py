@@ -1,7 +1,4 @@
-"""Encode requests and decode replies for `bare` and `raw`, with the statements and the core of rqfast.
-
-To measure the raw ceiling with other statements, change them here.
-"""
+"""Encode requests and decode replies for the hand-written clients, with the statements and the core of rqfast."""
 
 from __future__ import annotations
 
@@ -13,15 +10,11 @@ from typing import Any
 import orjson
 
 from rqfast._core import (
-    ACK,
     Batch,
     Batcher,
-    Claim,
-    Lease,
     Operation,
     Program,
     ResultSlot,
-    Settlement,
     StatementTexts,
     decode_reply,
     encode_program,
@@ -32,9 +25,9 @@ from rqfast._core import (
 )
 from rqfast.sql import Statements
 
-from ..harness.workload import HOLDER, VISIBILITY
+from ..harness.workload import HOLDER
 
-__all__ = ["Lane", "Request", "ack_of", "claim_of", "publish_of", "texts_of"]
+__all__ = ["Lane", "Request", "publish_of", "texts_of"]
 
 WINDOW = 300.0
 MAX_ROWS, MAX_BYTES = 1 << 20, 1 << 26
@@ -49,16 +42,6 @@ def texts_of(queue: str | None) -> StatementTexts:
 def publish_of(group: str, event: Any) -> Operation:
     """Publish a message."""
     return make_publish(group, event)
-
-
-def claim_of(worker: str, limit: int | None = None) -> Operation:
-    """Claim one message, or the first ones of `limit` groups."""
-    return Claim(worker, VISIBILITY, 0, limit or 1, limit is not None)
-
-
-def ack_of(lease: Lease[Any]) -> Operation:
-    """Acknowledge a lease."""
-    return Settlement(lease, ACK)
 
 
 class Request:
