@@ -104,6 +104,25 @@ def test_large_events_are_not_held_ahead(embedded_place):
     assert largest_claim(embedded_place, messages=90, size=1_000_000) <= 16
 
 
+@pytest.mark.virtual_time
+@pytest.mark.slow
+@pytest.mark.parametrize("hangs", [False, True])
+def test_quick_handlers_get_half_of_a_thousand_messages_at_once(embedded_place, hangs):
+    worker, claims, held = embedded_place.worker(), Claims(), []
+
+    @worker.subscriber()
+    async def handle(event, ctx: Context):
+        claims.note(ctx)
+        if event[0] % 100 == 0:
+            held.append(len(embedded_place.held()))
+        if hangs and event[0] == 0:
+            await until(lambda: worker.counts.acked == 7999, "the acks of all other messages")
+
+    run(fill(embedded_place, 8000, 8000))
+    assert run(worker.serve(burst=True)).acked == 8000
+    assert sum(size for size in claims.sizes.values() if size > 450) > 6000 and max(held) <= 1000
+
+
 def sizes_that_jump(small, large):
     """Yield one event for each group. The claims are at their largest when the large events begin."""
     yield from ((f"g/a{n:05}", [n, ""]) for n in range(small))

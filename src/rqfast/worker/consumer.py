@@ -169,7 +169,9 @@ class Consumer:
         """Start to save all outcomes, and to claim as many messages as there is room for. Do not wait for the reply."""
         self._progress.set()
         self._quarantine.notify()
-        if not self._has_news or self.settler.must_wait or not self._pipeline.may_send(self.slots.count > 0):
+        if not self._has_news or self.settler.must_wait or self._is_within_portion:
+            return
+        if not self._pipeline.may_send(self.slots.count > 0):
             return
         self._has_news = False
         settled, saving = self.settler.send()
@@ -195,6 +197,14 @@ class Consumer:
         if self.subscription.run is None:
             return len(self.held) + self.slots.count
         return self.held.messages + self.slots.count * (self.subscription.batch or 1)
+
+    @property
+    def _is_within_portion(self) -> bool:
+        """Whether quick handlers have messages left, while the database has another claim to work on.
+
+        A request would only wait behind that claim. It would also split the portion for all later rounds.
+        """
+        return self._room.is_quick and len(self.held) > 0 and self._pipeline.asked > 0
 
     def _wanted(self, settled: list[Delivery]) -> Wanted:
         """Return how many messages or runs to claim now."""
@@ -295,7 +305,7 @@ class Consumer:
             self._has_news = True
             self._changed.set()
             self.source.end_wait()
-        elif not self.slots.count:
+        elif not self.slots.count or (self._room.is_quick and not self.held):
             self._changed.set()  # The next request may be waiting for the handlers.
 
     def look(self) -> asyncio.Future[None]:

@@ -32,6 +32,8 @@ MIN_GROWTH = 32
 FIRST_GROWTH = 7
 # A large room is claimed in this many portions, so that database, network and handlers all have one to work on.
 PORTIONS, MIN_PORTION = 3, 64
+# Quick handlers mostly wait for the database. It is faster with larger portions, whose messages share more pages.
+QUICK_PORTIONS = 2
 # The pace is an average over about this many seconds of work, and `SLOW_TRIPS` round trips.
 PACE_SECONDS = 0.1
 # Nothing is claimed ahead if the limits were not read within this many seconds.
@@ -91,6 +93,7 @@ class Room:
         linger: how long a request may wait for the handlers, in seconds.
         needs_limits: whether messages are held, or would be.
         has_more: whether the last result of `wanted` was only a portion, so that another claim should follow.
+        is_quick: whether it claims ahead of handlers that finish `MAX_MESSAGES` within `HORIZON`.
     """
 
     def __init__(self, subscription: Subscription, concurrency: int) -> None:
@@ -100,6 +103,7 @@ class Room:
         self.linger: float = RUN_BATCH_LINGER if subscription.run and subscription.batch else LINGER
         self.needs_limits: bool = False
         self.has_more: bool = False
+        self.is_quick: bool = False
         self._base = self.slots * self._batch
         self._calls = self._seconds = 0.0
         self._has_one_group = False
@@ -206,8 +210,10 @@ class AdaptiveRoom(Room):
         largest = min(self._base * reach / call, self._max_messages, AHEAD_BYTES / self._mean_bytes)
         self.max_wait, self.needs_limits = reach + HORIZON, largest >= self._base + 1
         self._room = max(self._base, int(min(largest, self._share, self._under_limits())))
+        self.is_quick = self.seconds_for(MAX_MESSAGES) < HORIZON
+        portions = QUICK_PORTIONS if self.is_quick else PORTIONS
         # A claim has whole batches. Rounding down would make more and smaller requests.
-        portion = max(self._base, MIN_PORTION, math.ceil(self._room / PORTIONS / self._batch) * self._batch)
+        portion = max(self._base, MIN_PORTION, math.ceil(self._room / portions / self._batch) * self._batch)
         self.has_more = self._room - taken > portion
         return min(self._room - taken, portion)
 
