@@ -11,7 +11,7 @@ from tests.support.cluster import wait_until
 from tests.support.views import Address, open_address
 
 MB = 1 << 20
-USUAL, LARGE = (-2000, 1000), (-32 * 1024, 8000)
+USUAL, LARGE = (-2000, 1000), (-24 * 1024, 8000)
 ROWS = [(f"order-{number * 7919 % 15_000}", number) for number in range(15_000)]
 
 pytestmark = pytest.mark.slow

@@ -12,8 +12,8 @@ from contextlib import suppress
 
 from .space import MB, pragma
 
-# The indexes of about 250,000 groups with names like UUIDs fit into this many bytes.
-IMPORT_CACHE = 32 * MB
+# The indexes of about 200,000 groups with names like UUIDs fit into this many bytes.
+IMPORT_CACHE = 24 * MB
 
 
 class PageCache:
