@@ -34,6 +34,8 @@ FIRST_GROWTH = 7
 PORTIONS, MIN_PORTION = 3, 64
 # Quick handlers mostly wait for the database. It is faster with larger portions, whose messages share more pages.
 QUICK_PORTIONS = 2
+# If no round trip was shorter than this many seconds, the network needs a portion of its own.
+NEAR_TRIP = 0.02
 # The pace is an average over about this many seconds of work, and `SLOW_TRIPS` round trips.
 PACE_SECONDS = 0.1
 # Nothing is claimed ahead if the limits were not read within this many seconds.
@@ -93,7 +95,7 @@ class Room:
         linger: how long a request may wait for the handlers, in seconds.
         needs_limits: whether messages are held, or would be.
         has_more: whether the last result of `wanted` was only a portion, so that another claim should follow.
-        is_quick: whether it claims ahead of handlers that finish `MAX_MESSAGES` within `HORIZON`.
+        is_quick: whether it claims ahead from a near database, and handlers finish `MAX_MESSAGES` within `HORIZON`.
     """
 
     def __init__(self, subscription: Subscription, concurrency: int) -> None:
@@ -199,6 +201,7 @@ class AdaptiveRoom(Room):
         self._share: float = self._base
         self._has_met_end = False
         self._mean_bytes = 1.0
+        self._is_near = False
         self._groups: list[str] = []
 
     def _free(self, taken: int, calls: int, trip: float) -> int:
@@ -210,7 +213,8 @@ class AdaptiveRoom(Room):
         largest = min(self._base * reach / call, self._max_messages, AHEAD_BYTES / self._mean_bytes)
         self.max_wait, self.needs_limits = reach + HORIZON, largest >= self._base + 1
         self._room = max(self._base, int(min(largest, self._share, self._under_limits())))
-        self.is_quick = self.seconds_for(MAX_MESSAGES) < HORIZON
+        self._is_near |= 0 < trip < NEAR_TRIP
+        self.is_quick = self._is_near and self.seconds_for(MAX_MESSAGES) < HORIZON
         portions = QUICK_PORTIONS if self.is_quick else PORTIONS
         # A claim has whole batches. Rounding down would make more and smaller requests.
         portion = max(self._base, MIN_PORTION, math.ceil(self._room / portions / self._batch) * self._batch)
