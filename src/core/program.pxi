@@ -95,8 +95,6 @@ cdef class Program(StatementList):
             self._add(GUARD, [self.lane, _json(needed_acks), _json(needed_others)])
         if groups:
             names = _group_names(groups if len(self.requests) == 1 else list(dict.fromkeys(groups)), self.texts.as_json)
-            if acks:
-                self._add(GROUPS_DONE, [names])
             self._add(GROUPS_READY, [names])
             self._add(GROUPS_DRAIN, [])
         return 0

@@ -406,7 +406,6 @@ def work(rows: int | None, more: int) -> dict[str, int]:
         ("dead_insert", (nacks, "lane")),
         ("dead_delete", (nacks, "lane")),
         ("settle_apply", (nacks, "lane", 1, 1)),
-        ("groups_done", (groups,)),
         ("groups_ready", (groups,)),
         ("groups_drain", ()),
         ("publish_plain", ('{"h4":"1"}',)),

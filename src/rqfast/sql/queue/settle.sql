@@ -162,15 +162,6 @@ SELECT json_group_array(position) FROM (
     WHERE j.value->>{ack.turn} IS NOT NULL AND {run_ended(j.value->>{ack.turn})}
 )
 
--- name: groups_done
--- parameters: groups
--- Delete those of these groups that are empty now. groups_ready would first move each of them in all its indexes.
-DELETE FROM {groups} INDEXED BY {g_key} WHERE NOT paused AND group_id IN (
-    SELECT j.key FROM json_each(:groups) j
-    WHERE NOT EXISTS(SELECT 1 FROM {limits})  -- The trigger limit_free needs that update, so groups_drain deletes them.
-        AND NOT EXISTS(SELECT 1 FROM {messages} k INDEXED BY {m_head} WHERE k.group_id=j.key)
-)
-
 -- name: groups_ready
 -- parameters: groups
 -- Update when these groups can be claimed. They are the keys of a JSON object. publish_plain explains OR FAIL.
