@@ -54,6 +54,10 @@ class Summary:
             notes += [f"These figures mean little, because {doubt}." for doubt in doubts]
         elif self._figures:
             notes.append("pytest-benchmark timed nothing.")
+        if any("alternating" in line for line in table):
+            notes.append("In alternating rows, the sides take turns, so a change in the machine's speed matters less.")
+        if any(" task" in line for line in table):
+            notes.append("In brackets is the number of tasks with which that side was fastest.")
         if self._failed:
             notes.append(f"{len(self._failed)} of {len(self._figures)} entries failed, so their rates are missing.")
         return table + [line for note in notes for line in textwrap.wrap(note, WIDTH)]
