@@ -141,7 +141,7 @@ def test_a_trusted_position_takes_rows_that_are_spelled_differently(site, connec
 
     queue = connect()
     queue.publish_many(rows(5), resume="a")
-    with pytest.raises(InvalidMessage, match=r"pandas write 1\.0.*a set changes.*trust_position=True"):
+    with pytest.raises(InvalidMessage, match=r"pandas write 1\.0.*a set changes.*same order.*trust_position=True"):
         queue.publish_many(floats(5 + new), resume="a")
     with pytest.raises(InvalidMessage, match="has only 4"):
         queue.publish_many(floats(4), resume="a", trust_position=True)

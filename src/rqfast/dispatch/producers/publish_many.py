@@ -128,7 +128,8 @@ class RowFeed:
                 "the first rows differ now. Pass the whole input from its start. Other likely causes are the current "
                 "time or a random id in a row, and rows in another order, as from a query without ORDER BY. Equal "
                 "rows can also be spelled differently: one empty cell makes pandas write 1.0 for each 1 of its column, "
-                "and a set changes its order between processes. If the rows are the same, pass trust_position=True"
+                "and a set changes its order between processes. Only if the rows are the same and in the same order, "
+                "pass trust_position=True"
             )
         elif taken < self._skipped and not self._has_more:
             self._refuse(f"the input has only {taken:,}. Pass the whole input from its start, not only the rest")
