@@ -15,7 +15,6 @@ PROOFS = (ROOT / "docs" / "proofs.md").read_text(encoding="utf-8")
 TEST_NAME = re.compile(r"`(\w+/\w+\.py::\w+)`")
 # The folders of which `make test` runs nothing, with the reason.
 NOT_QUICK = {
-    "fuzz": "its tests search through many random inputs",
     "simulation": "each test starts a process that plays minutes or hours",
     "typing": "each test starts a type checker",
 }

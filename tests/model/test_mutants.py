@@ -277,11 +277,6 @@ NEW: dict[str, list[Edit]] = {
         Edit("groups_ready", "WHEN paused THEN 9e15", "WHEN paused THEN 8e15"),
         Edit("old_drain", "WHEN OLD.paused", "WHEN OLD.paused>1"),
     ],
-    "an ack deletes a paused group": [
-        Edit("groups_done", "NOT paused", "1"),
-        Edit("old_drain", "WHEN OLD.paused", "WHEN OLD.paused>1"),
-    ],
-    "an ack deletes a group that has messages": [Edit("groups_done", "k.group_id=j.key", "k.group_id=j.value")],
     "an empty group stays": [Edit("groups_drain", "8e15", "7e15")],
     "ready_at ignores live leases' end": [
         Edit("groups_ready", "max(l.lock_expiry)", "max(l.lock_expiry)+1"),

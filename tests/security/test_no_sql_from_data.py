@@ -39,7 +39,8 @@ COMPOSED: dict[str, set[str]] = {
     "devserver/database.py": {"synchronous"},  # OFF or NORMAL
     # One of a fixed list, and integers.
     "backends/sqlite/writer.py": {"synchronous", "INCREMENTAL", "MAX_LOG", "checkpoint_pages"},
-    "backends/sqlite/wal.py": {"pages"},  # an integer
+    "backends/sqlite/wal.py": {"0 if is_blocked else pages"},  # an integer
+    "backends/sqlite/page_cache.py": {"-IMPORT_CACHE // 1024", "self._usual"},  # integers
     "backends/sqlite/compact.py": {"INCREMENTAL"},
     "backends/sqlite/shrink.py": {"pages"},  # an integer
     "backends/sqlite/space.py": {"name", "value", "before"},  # constants of its callers, and an integer
