@@ -43,6 +43,12 @@ def test_groups_by_prefix_and_state(browse: Open) -> None:
     assert "No group matches" in page.get("/groups?prefix=x").text
 
 
+@pytest.mark.parametrize("path", ["/groups", "/dead"])
+def test_a_star_after_a_prefix_is_explained(browse: Open, path: str) -> None:
+    page = browse()
+    assert ["no wildcard" in page.get(path, params={"prefix": one}).text for one in ("x*", "x")] == [True, False]
+
+
 def test_blocked_groups_come_first(browse: Open) -> None:
     text = browse().get("/groups").text
     names = ("retrying", "paused", "running", "delayed")
