@@ -14,7 +14,8 @@ from tests.support.command import SECONDS, environment
 pytestmark = pytest.mark.slow
 
 JOBS = """
-import rqfast
+import rqfast.backends.hub.connection
+rqfast.backends.hub.connection.MAX_SILENCE = 60  # As in `use_hub`.
 worker = rqfast.Worker()
 @worker.subscriber(max_attempts=5, dead_letter=True)
 def ship(order: int): ...

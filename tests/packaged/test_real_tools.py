@@ -31,8 +31,9 @@ worker.run(burst=True)
 print(seen)
 """
 JOBS = """
-import rqfast
+import rqfast.backends.hub.connection
 
+rqfast.backends.hub.connection.MAX_SILENCE = 60  # As in `use_hub`.
 worker = rqfast.Worker()
 
 @worker.subscriber(max_attempts=5, dead_letter=True)
