@@ -22,7 +22,7 @@ import pytest
 import rqfast
 from tests.support.cluster import wait_until
 from tests.support.command import rqfast_command
-from tests.support.processes import CONTEXT, HAS_FORK, join_all
+from tests.support.processes import HAS_FORK, ChildProcess, join_all
 from tests.support.script import run_python
 
 pytestmark = pytest.mark.slow
@@ -214,6 +214,6 @@ def wait_across_a_fork(folder: Path) -> None:
 
 @pytest.mark.skipif(not HAS_FORK, reason="Windows has no fork")
 def test_commits_wake_both_sides_of_a_fork(tmp_path: Path) -> None:
-    process = CONTEXT.Process(target=wait_across_a_fork, args=(tmp_path,), daemon=True)
+    process = ChildProcess(target=wait_across_a_fork, args=(tmp_path,), daemon=True)
     process.start()
     join_all([process], 90)

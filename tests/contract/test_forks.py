@@ -14,7 +14,7 @@ import rqfast
 from tests.contract.forked import FORKS, fork_and_fail, fork_elsewhere, fork_on_a_loop, fork_while_busy
 from tests.support.backends import ENGINES
 from tests.support.databases import EmbeddedDatabase
-from tests.support.processes import CONTEXT, HAS_FORK, join_all
+from tests.support.processes import HAS_FORK, ChildProcess, join_all
 from tests.support.views import Queue, queue_name, run_async
 
 pytestmark = pytest.mark.skipif(not HAS_FORK, reason="Windows has no fork")
@@ -28,7 +28,7 @@ def embedded(tmp_path: Path) -> Iterator[Queue]:
 
 
 def run(work: Callable[..., None], *args: Any) -> None:
-    process = CONTEXT.Process(target=work, args=args, daemon=True)
+    process = ChildProcess(target=work, args=args, daemon=True)
     process.start()
     join_all([process], 60)
 

@@ -16,7 +16,7 @@ import rqfast
 from rqfast import Column, PublishIncomplete, StatementError, Unavailable
 from tests.support.command import call
 from tests.support.hub import HubInThread
-from tests.support.processes import CONTEXT, join_all
+from tests.support.processes import ChildProcess, join_all
 from tests.support.storage import small_disk
 from tests.support.views import Address, View, open_address
 
@@ -289,7 +289,7 @@ def test_several_processes_fill_and_empty_a_larger_volume(tmp_path: Path) -> Non
             (produce, [(path, size) for size in (20_000, 60_000, 900_000)]),
             (consume, [(path,)] * 3),
         ):
-            processes = [CONTEXT.Process(target=work, args=one, daemon=True) for one in arguments]
+            processes = [ChildProcess(target=work, args=one, daemon=True) for one in arguments]
             for process in processes:
                 process.start()
             join_all(processes, 100)

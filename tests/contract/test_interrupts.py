@@ -15,7 +15,7 @@ from tests.contract.at_line import LAST_LINES, interrupt, run_at_each_line, run_
 from tests.contract.interrupted import HAS_TIMER, HUNG_SECONDS, STREAM, Report, run_interrupted
 from tests.support.backends import ENGINES
 from tests.support.cluster import wait_until
-from tests.support.processes import CONTEXT, join_all
+from tests.support.processes import CONTEXT, ChildProcess, join_all
 from tests.support.views import Queue, View, queue_name
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not HAS_TIMER, reason="Windows has no setitimer")]
@@ -32,7 +32,7 @@ def sq(request: pytest.FixtureRequest) -> Iterator[Queue]:
 
 def report_of(q: Queue, within: float) -> Report:
     ours, theirs = CONTEXT.Pipe()
-    process = CONTEXT.Process(target=run_interrupted, args=(theirs, q.address, SECONDS, within), daemon=True)
+    process = ChildProcess(target=run_interrupted, args=(theirs, q.address, SECONDS, within), daemon=True)
     process.start()
     theirs.close()
     assert ours.poll(HUNG_SECONDS + SECONDS), "the process does not report"

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from tests.support.processes import (
-    CONTEXT,
     HAS_FORK,
+    ChildProcess,
     Log,
     Remote,
     join_all,
@@ -44,7 +44,7 @@ def run_workers(q: Queue, folder: Path, numbers: tuple[int, int, int], limit: in
     view = q.open()
     view.publish_many((f"g{n % groups}", n) for n in range(messages))
     args = (q.address, str(folder), limit, many)
-    workers = [CONTEXT.Process(target=work, args=args, daemon=True) for _ in range(processes)]
+    workers = [ChildProcess(target=work, args=args, daemon=True) for _ in range(processes)]
     for worker in workers:
         worker.start()
     join_all(workers, RUN_SECONDS)
@@ -187,7 +187,7 @@ def test_acks_of_the_last_message_against_publishes(q: Queue, apart: bool) -> No
 
 
 def test_ten_processes_open_a_queue_that_is_not_there_yet(q: Queue) -> None:
-    processes = [CONTEXT.Process(target=open_and_use, args=(q.address, n), daemon=True) for n in range(10)]
+    processes = [ChildProcess(target=open_and_use, args=(q.address, n), daemon=True) for n in range(10)]
     for process in processes:
         process.start()
     join_all(processes, RUN_SECONDS)
@@ -200,7 +200,7 @@ def test_ten_processes_open_a_queue_that_is_not_there_yet(q: Queue) -> None:
 @pytest.mark.skipif(not HAS_FORK, reason="Windows has no fork")
 @pytest.mark.not_on("async", "dev server", "one node", "three nodes", "hub on node", reason="needs a sync file queue")
 def test_both_sides_of_a_fork_go_on(q: Queue) -> None:
-    process = CONTEXT.Process(target=use_after_fork, args=(q.address,), daemon=True)
+    process = ChildProcess(target=use_after_fork, args=(q.address,), daemon=True)
     process.start()
     join_all([process], 60)
     view = q.open()

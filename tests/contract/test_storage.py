@@ -20,7 +20,7 @@ from rqfast.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
 from tests.support.backends import COLOURS
-from tests.support.processes import CONTEXT, join_all
+from tests.support.processes import ChildProcess, join_all
 from tests.support.storage import filled, give_up_rights, small_disk, without_sync
 from tests.support.views import Address, Lease, View, open_address
 
@@ -167,7 +167,7 @@ def limited(path: str, colour: str) -> None:
 
 
 def in_child(work: Callable[..., None], *args: Any) -> None:
-    process = CONTEXT.Process(target=work, args=args, daemon=True)
+    process = ChildProcess(target=work, args=args, daemon=True)
     process.start()
     join_all([process], 60)
 

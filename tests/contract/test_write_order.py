@@ -16,7 +16,7 @@ import pytest
 import rqfast
 from tests.contract.interrupted import HAS_TIMER
 from tests.support.cluster import wait_until
-from tests.support.processes import CONTEXT, join_all, remotes
+from tests.support.processes import ChildProcess, join_all, remotes
 from tests.support.storage import held
 from tests.support.views import Address
 
@@ -37,7 +37,7 @@ def test_busy_processes_do_not_keep_others_out(tmp_path: Path) -> None:
     path = str(tmp_path / "queue.db")
     rqfast.connect(path).close()
     groups = [f"g{n}" for n in range(PROCESSES)]
-    processes = [CONTEXT.Process(target=publish_forever, args=(path, group), daemon=True) for group in groups]
+    processes = [ChildProcess(target=publish_forever, args=(path, group), daemon=True) for group in groups]
     for process in processes:
         process.start()
     try:
@@ -106,7 +106,7 @@ def interrupt_a_wait(path: str) -> None:
 def test_an_interrupt_during_the_wait(tmp_path: Path) -> None:
     """The call ends at once, and nobody waits for the lock that it asked for."""
     path = tmp_path / "queue.db"
-    process = CONTEXT.Process(target=interrupt_a_wait, args=(str(path),), daemon=True)
+    process = ChildProcess(target=interrupt_a_wait, args=(str(path),), daemon=True)
     process.start()
     join_all([process], 30)
     with rqfast.connect(path) as queue:

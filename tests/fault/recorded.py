@@ -27,7 +27,7 @@ from rqfast.soak.plan import Plan
 from rqfast.soak.recorder import Recorder
 from rqfast.soak.timelines import QueueHistory
 from tests.support.cluster import wait_until
-from tests.support.processes import CONTEXT, Skew
+from tests.support.processes import ChildProcess, Skew
 from tests.support.views import Address, View, open_address
 
 BACKLOG = 300
@@ -79,7 +79,7 @@ class Crew:
         """Start each in its own process. Wall clocks are off by `skews` seconds, in turn, and are stepped."""
         for number, job in enumerate((*self._publishers, *self._workers)):
             work = _publish if job in self._publishers else _work
-            process = CONTEXT.Process(
+            process = ChildProcess(
                 target=_in_process, args=(work, job, address, skews[number % len(skews)]), daemon=True
             )
             process.start()

@@ -17,7 +17,7 @@ from rqfast.sql import migrations
 from tests.moving.children import open_and_hang
 from tests.support.cluster import Cluster
 from tests.support.command import call
-from tests.support.processes import CONTEXT, join_all, open_and_use
+from tests.support.processes import ChildProcess, join_all, open_and_use
 from tests.support.views import Address
 
 # A file with the queues "" and "orders", made by the last rqfast whose tables had version 1. Each has groups in every
@@ -77,7 +77,7 @@ def version(path: Path) -> int:
 
 
 def open_together(address: Address) -> None:
-    processes = [CONTEXT.Process(target=open_and_use, args=(address, n)) for n in range(PROCESSES)]
+    processes = [ChildProcess(target=open_and_use, args=(address, n)) for n in range(PROCESSES)]
     for process in processes:
         process.start()
     join_all(processes, 100)
@@ -109,7 +109,7 @@ def test_a_process_that_is_killed_during_the_upgrade(file: Path) -> None:
         db.commit()
     seen = set()
     for delay in (0.0, 0.01, 0.03, 0.1):
-        process = CONTEXT.Process(target=open_and_hang, args=(Address(str(file), {"queue": "orders"}, "sync"),))
+        process = ChildProcess(target=open_and_hang, args=(Address(str(file), {"queue": "orders"}, "sync"),))
         process.start()
         while process.is_alive() and not file.with_name("q.db-wal").exists():
             process.join(0.001)

@@ -19,7 +19,7 @@ from tests.support.backends import COLOURS
 from tests.support.cluster import Cluster
 from tests.support.databases import EmbeddedDatabase
 from tests.support.legacy_tables import OLD_TABLES, make_old, old_publish, order
-from tests.support.processes import CONTEXT, join_all, open_and_use
+from tests.support.processes import ChildProcess, join_all, open_and_use
 from tests.support.proxy import Proxy, contains
 from tests.support.views import Address, Row, View
 
@@ -44,7 +44,7 @@ def test_ten_processes_upgrade_at_once_while_old_ones_go_on(any_q: MixedQueue) -
     make_old(any_q)
     for n in range(50):
         old_publish(any_q, f"old {n % 5}", str(n))
-    processes = [CONTEXT.Process(target=open_and_use, args=(any_q.address, n), daemon=True) for n in range(PROCESSES)]
+    processes = [ChildProcess(target=open_and_use, args=(any_q.address, n), daemon=True) for n in range(PROCESSES)]
     for process in processes:
         process.start()
     published = 50
@@ -70,7 +70,7 @@ def test_a_process_that_is_killed_in_the_midst_of_an_upgrade(tmp_path: Path, col
     with closing(MixedQueue("embedded", colour, EmbeddedDatabase(tmp_path / "queue.db"))) as q:
         make_old(q)
         q.execute(FILL, MANY)
-        process = CONTEXT.Process(target=open_until_killed, args=(q.address, most), daemon=True)
+        process = ChildProcess(target=open_until_killed, args=(q.address, most), daemon=True)
         process.start()
         process.join(SECONDS)
         assert process.exitcode == -signal.SIGXFSZ
@@ -95,7 +95,7 @@ def test_a_client_that_is_killed_while_its_upgrade_is_on_the_way(q: MixedQueue, 
         upgrade = contains("CREATE TRIGGER")
         rule = proxy.hold_request(upgrade) if late else proxy.stall(upgrade)
         address = Address(proxy.url, {"discover": False}, q.colour)
-        process = CONTEXT.Process(target=open_and_hang, args=(address,), daemon=True)
+        process = ChildProcess(target=open_and_hang, args=(address,), daemon=True)
         process.start()
         rule.wait(timeout=60)
         process.kill()
@@ -116,7 +116,7 @@ def test_a_server_that_is_killed_while_it_upgrades() -> None:
         (server,) = cluster.nodes
         with Proxy("127.0.0.1", server.http_port) as proxy:
             rule = proxy.let_pass(contains("CREATE TRIGGER"))
-            process = CONTEXT.Process(target=open_and_use, args=(Address(proxy.url, {"discover": False}, "sync"), 0))
+            process = ChildProcess(target=open_and_use, args=(Address(proxy.url, {"discover": False}, "sync"), 0))
             process.start()
             try:
                 rule.wait(timeout=60)

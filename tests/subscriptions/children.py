@@ -16,7 +16,7 @@ from typing import Any
 from rqfast import Context, Worker
 from rqfast.worker import consumer
 from tests.support.place import UNCLAIM_SECONDS, Place
-from tests.support.processes import CONTEXT
+from tests.support.processes import ChildProcess
 from tests.support.views import long_timeout
 
 # Timeout for a child to start or to do a step. It is generous, since only completion matters.
@@ -33,7 +33,7 @@ class Child:
     ) -> None:
         self.folder = folder
         arguments = (place.url, place.queue, str(folder), handler, subscription, options)
-        self.process = CONTEXT.Process(target=serve, args=arguments, daemon=True)
+        self.process = ChildProcess(target=serve, args=arguments, daemon=True)
         self.process.start()
 
     def wait_for(self, line: str, count: int = 1) -> None:

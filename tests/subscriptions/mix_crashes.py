@@ -18,7 +18,7 @@ from math import inf
 from rqfast import Message, connect
 from tests.subscriptions.children import SECONDS, lines
 from tests.subscriptions.mix_process import CRASHED, VISIBILITY, Setup, work_until_done
-from tests.support.processes import CONTEXT
+from tests.support.processes import ChildProcess
 
 SHOP, LIMITED = "shop/", "shop/limited/"
 MAX_PROCESSES = 40
@@ -126,7 +126,7 @@ class CrashMix:
     def _run_process(self, queue):
         process = Process(len(self.processes), self.setup.skew)
         self.processes.append(process)
-        child = CONTEXT.Process(target=work_until_done, args=(self.setup,), daemon=True)
+        child = ChildProcess(target=work_until_done, args=(self.setup,), daemon=True)
         child.start()
         try:
             end = time.monotonic() + SECONDS

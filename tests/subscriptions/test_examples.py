@@ -12,7 +12,7 @@ import pytest
 
 from tests.subscriptions.killing import EXIT, run_example
 from tests.support.backends import ENGINES
-from tests.support.processes import CONTEXT
+from tests.support.processes import ChildProcess
 from tests.support.script import run_python
 from tests.support.selection import size
 from tests.support.views import Database
@@ -110,7 +110,7 @@ def test_the_example_runs_with_a_url(name: str, database: Database, tmp_path: Pa
 def run(folder: Path, name: str, url: str, orders: int, kill_at: str | None = None) -> bool:
     """Run the example for `orders` orders. Return whether it was killed."""
     arguments = (EXAMPLES / f"{name}.py", [url, str(orders)], folder, kill_at)
-    process = CONTEXT.Process(target=run_example, args=arguments)
+    process = ChildProcess(target=run_example, args=arguments)
     process.start()
     process.join(SECONDS)
     ended = process.exitcode

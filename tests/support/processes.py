@@ -13,21 +13,37 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
+from rqfast.backends.hub import connection as hub_connection
+
 
 def _context() -> Any:
     """Fork processes from a server that has imported rqfast. Each of them would need half a second for that."""
     if "forkserver" not in multiprocessing.get_all_start_methods():
         return multiprocessing.get_context("spawn")
     context = multiprocessing.get_context("forkserver")
-    context.set_forkserver_preload(
-        ["tests.support.fork_server", "aiohttp", "tests.fault.recorded", "tests.subscriptions.children"]
-    )
+    context.set_forkserver_preload(["aiohttp", "tests.fault.recorded", "tests.subscriptions.children"])
     return context
 
 
 CONTEXT = _context()
 START_SECONDS = 60.0
 CALL_SECONDS = 60.0
+
+
+class ChildProcess(CONTEXT.Process):
+    """Uses the hub of its test. The fork server has the environment of the first test that needed it."""
+
+    def start(self) -> None:
+        self._hub = os.environ.get("RQFAST_HUB")
+        self._max_silence = hub_connection.MAX_SILENCE
+        super().start()
+
+    def run(self) -> None:
+        os.environ.pop("RQFAST_HUB", None)
+        if self._hub is not None:
+            os.environ["RQFAST_HUB"] = self._hub
+        hub_connection.MAX_SILENCE = self._max_silence
+        super().run()
 
 
 class Skew:
@@ -49,7 +65,7 @@ class Remote:
 
     def __init__(self, address: Any, *, skew: float = 0.0, **options: Any) -> None:
         self._ours, theirs = CONTEXT.Pipe()
-        self.process = CONTEXT.Process(target=serve, args=(theirs, address, skew, options), daemon=True)
+        self.process = ChildProcess(target=serve, args=(theirs, address, skew, options), daemon=True)
         self.process.start()
         theirs.close()
 
@@ -257,6 +273,6 @@ HAS_SIGKILL = hasattr(signal, "SIGKILL")
 
 
 def run(program: Callable[..., None], *arguments: Any) -> None:
-    process = CONTEXT.Process(target=program, args=arguments, daemon=True)
+    process = ChildProcess(target=program, args=arguments, daemon=True)
     process.start()
     join_all([process], 110)
