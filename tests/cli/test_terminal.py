@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import json
+import sys
 from pathlib import Path
 
 import pytest
@@ -194,6 +195,31 @@ def test_purge_asks_and_takes_anything_but_yes_for_no(answer: bytes) -> None:
         assert "Permanently delete all 10 messages of the default queue? [y/N]" in ran.err
         assert "Cancelled. Nothing was changed." in ran.err
         assert transport.stats().messages == 10
+
+
+# Like a signal just before the read, `interrupt_main` ends no system call.
+UNNOTICED_CTRL_C = """
+import _thread, os, threading, time, rqfast.cli
+
+def interrupt():
+    while not os.path.exists("asked"):
+        time.sleep(0.05)
+    _thread.interrupt_main()
+
+threading.Thread(target=interrupt, daemon=True).start()
+raise SystemExit(rqfast.cli.main())
+"""
+
+
+@pytest.mark.slow
+def test_ctrl_c_just_before_a_question_waits_is_not_lost(folder: Path) -> None:
+    with rqfast.connect("q.db") as transport:
+        transport.publish("g", 1)
+    command = (sys.executable, "-c", UNNOTICED_CTRL_C)
+    with Terminal(folder, "purge", "--all", "--url", "q.db", command=command) as terminal:
+        terminal.wait_for("[y/N]")
+        (folder / "asked").touch()
+        assert terminal.ended() == 130
 
 
 @pytest.mark.slow

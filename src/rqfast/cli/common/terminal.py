@@ -1,7 +1,8 @@
-"""Read single keys from a terminal, and handle Ctrl-C between two steps."""
+"""Read keys and lines from a terminal, and handle Ctrl-C between two steps."""
 
 from __future__ import annotations
 
+import io
 import os
 import re
 import select
@@ -10,7 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import Any, Self
 
@@ -87,6 +88,18 @@ def _windows_key(seconds: float) -> str | None:
             return _WINDOWS.get(msvcrt.getwch())
         return _NAMES.get(letter.encode(), letter)
     return None
+
+
+def read_line() -> str:
+    """Read a line from the terminal.
+
+    Python only notes a Ctrl-C that comes just before a read, and the read then blocks. So this waits in steps.
+    """
+    # `select` refuses a stdin without a descriptor, and on Windows any stdin.
+    with suppress(io.UnsupportedOperation):
+        while sys.platform != "win32" and not select.select([sys.stdin], [], [], 0.2)[0]:
+            pass
+    return sys.stdin.readline()
 
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM)

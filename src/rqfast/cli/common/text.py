@@ -13,6 +13,7 @@ from ...text import count, describe_queue, escape_control_characters
 from .console import make_console, print_text
 from .direction import has_right_to_left
 from .exit_codes import FAILED, InvalidUsage
+from .terminal import read_line
 
 
 def all_of(number: int, one: str) -> str:
@@ -68,8 +69,8 @@ def confirm_or_exit(question: Callable[[], str], yes: bool) -> bool:
     if not text:
         return False
     console = make_console(stderr=True)
-    prompt = f"{escape_control_characters(text)} [y/N] "
-    answer = console.input(prompt, markup=False, emoji=False, stream=sys.stdin)
+    console.print(f"{escape_control_characters(text)} [y/N] ", markup=False, emoji=False, end="")
+    answer = read_line()
     if not answer.endswith("\n"):
         console.print()
     if answer.strip().lower() not in ("y", "yes"):
