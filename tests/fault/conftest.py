@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -108,6 +110,11 @@ def blocking(request: pytest.FixtureRequest) -> Iterator[FaultyQueue]:
 
 
 @pytest.fixture
-def crew(tmp_path: Path) -> Crew:
-    """A load whose history is checked."""
+def crew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Crew:
+    """A load whose history is checked.
+
+    The checker measures leases in real time, so the queue's clock keeps that. The clock of `within` falls behind on a
+    busy machine and catches up at the end of its block, which would cut short the leases that began in it.
+    """
+    monkeypatch.setattr("rqfast.backends.clock.time", SimpleNamespace(**vars(time)))
     return Crew(tmp_path / "crew")
