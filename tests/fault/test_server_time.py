@@ -24,7 +24,7 @@ from tests.support.devserver import DevDatabase, DevServer
 from tests.support.proxy import Change, Exchange, contains
 from tests.support.views import QueueUnderTest, View, queue_name
 
-MINUTE = 61.0  # the time may jump by up to 60 s, see `rqfast.backends.clock.JUMP_THRESHOLD`
+MINUTE = 61.0  # more than `rqfast.backends.clock.JUMP_THRESHOLD`
 SHORT = 1.5
 LATE = 20.0  # margin for a busy machine, far from a minute
 
@@ -144,6 +144,40 @@ def test_the_time_of_a_server_is_off(one: FaultyQueue, caplog: pytest.LogCapture
         check_each(lambda: one.open(timeout=30), [tell(one, off) for off in (MINUTE, HOUR, -HOUR)])
     told = [record.getMessage() for record in caplog.records if "ahead of the queue's time" in record.getMessage()]
     assert len(told) == 2 and one.proxied.proxies[0].url in told[0], told
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("off", [10.0, 55.0])
+def test_a_server_that_is_seconds_ahead_does_not_move_the_time(
+    one: FaultyQueue, off: float, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Each lease would end early by these seconds."""
+    old = one.open(timeout=30)
+    held = Held(old)
+    tell(one, off)()
+    with Moving(old) as moving, caplog.at_level(logging.WARNING, logger="rqfast"):
+        moving.wait()
+        new = one.open(timeout=30)
+        new.publish("now", 1)
+        assert new.peek("now")[0].published_at < time.time() + SHORT
+    assert "correct that clock" in caplog.text
+    held.settle()
+
+
+@pytest.mark.cluster
+def test_a_client_that_is_seconds_behind_its_server_skips_idle_time(
+    one: FaultyQueue, caplog: pytest.LogCaptureFixture
+) -> None:
+    off = 30.0
+    tell(one, off)()
+    Held(one.open(timeout=30))
+    time.sleep(2 * SHORT)
+    opened_at = time.time()
+    with caplog.at_level(logging.WARNING, logger="rqfast"):
+        new = one.open(timeout=30)
+    new.publish("now", 1)
+    assert opened_at < new.peek("now")[0].published_at - off < time.time() + SHORT
+    assert "correct that clock" not in caplog.text
 
 
 @pytest.mark.cluster

@@ -22,6 +22,8 @@ from .boot import macos_boot, windows_boot
 log: logging.Logger = logging.getLogger("rqfast")
 
 JUMP_THRESHOLD = 60.0
+# Two wall clocks that differ by less than this many seconds agree.
+SKEW_THRESHOLD = 2.0
 OBSERVE_SECONDS = 1.0
 LAG_THRESHOLD = 0.5
 IDLE_THRESHOLD = 3600.0
@@ -78,9 +80,14 @@ class QueueClock:
 def needs_jump(reading: Reading, wall: float) -> bool:
     """Return True if the wall clock is too far ahead to continue from it.
 
-    A small step is harmless, and so is any step in a queue whose time never moved.
+    A smaller step is taken for idle time. Any step is harmless in a queue whose time never moved.
     """
     return wall - reading.t > JUMP_THRESHOLD and reading.t > 0.0
+
+
+def may_be_ahead(reading: Reading, wall: float) -> bool:
+    """Return True if a server's clock would cut leases or delays short, and this machine's clock is behind it."""
+    return reading.held and wall - max(reading.t, time.time()) > SKEW_THRESHOLD
 
 
 def needs_observation(reading: Reading, wall: float) -> bool:

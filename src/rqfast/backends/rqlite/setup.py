@@ -19,12 +19,13 @@ from ...sql import Statements, harel, migrations
 from ...sql.paused_subscriptions import PAUSES
 from ..base import Rows
 from ..clock import (
-    JUMP_THRESHOLD,
     LAG_THRESHOLD,
     OBSERVE_SECONDS,
+    SKEW_THRESHOLD,
     QueueClock,
     Reading,
     log_refused,
+    may_be_ahead,
     needs_jump,
     needs_observation,
 )
@@ -224,7 +225,7 @@ class QueueSetup:
         """Start the clock and register the lanes."""
         if self.clock.source is None:
             reading, wall = (survey.reading, survey.wall) if survey and survey.wall else await self._read_clock()
-            if needs_jump(reading, wall):
+            if needs_jump(reading, wall) or may_be_ahead(reading, wall):
                 await self._register_with_jump(lanes, reading, wall)
                 return
             self.clock.saw(max(reading.t, wall))
@@ -244,8 +245,10 @@ class QueueSetup:
         except StatementError:
             # The second write raises any error that was not the guard's.
             now = (await self._read_clock())[0].t
-            if wall - now > JUMP_THRESHOLD:
+            if wall - now > SKEW_THRESHOLD:
                 log_refused(wall - now, self.client.cluster.leader or "the leader")
+            else:
+                self.clock.saw(wall, at)
             self.clock.saw(now)
             await self._write(*self._registering(lanes))
         else:
