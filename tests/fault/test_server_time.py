@@ -151,7 +151,7 @@ def test_the_time_of_a_server_is_off(one: FaultyQueue, caplog: pytest.LogCapture
 def test_a_server_that_is_seconds_ahead_does_not_move_the_time(
     one: FaultyQueue, off: float, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Each lease would end early by these seconds."""
+    """If it did, each lease would end `off` seconds early."""
     old = one.open(timeout=30)
     held = Held(old)
     tell(one, off)()
@@ -178,6 +178,28 @@ def test_a_client_that_is_seconds_behind_its_server_skips_idle_time(
     new.publish("now", 1)
     assert opened_at < new.peek("now")[0].published_at - off < time.time() + SHORT
     assert "correct that clock" not in caplog.text
+
+
+@pytest.mark.cluster
+def test_a_client_takes_the_time_of_a_server_that_another_client_confirms(one: FaultyQueue) -> None:
+    """The other client's write refuses the jump. Its time is old when the new client reads it."""
+    off = 30.0
+    tell(one, off)()
+    old = one.open(timeout=30)
+    Held(old)
+    time.sleep(2 * SHORT)
+    jump = one.proxy.delay(None, contains("SET t=NULL"), count=None)
+    with ThreadPoolExecutor(1) as pool:
+        opening = pool.submit(one.open, timeout=30)
+        jump.wait()
+        old.publish("old", 1)
+        written_at = time.time()
+        time.sleep(2 * SHORT)
+        jump.remove()
+        jump.release()
+        new = opening.result()
+    new.publish("now", 1)
+    assert new.peek("now")[0].published_at - off > written_at + SHORT
 
 
 @pytest.mark.cluster
