@@ -80,13 +80,13 @@ class QueueClock:
 def needs_jump(reading: Reading, wall: float) -> bool:
     """Return True if the wall clock is too far ahead to continue from it.
 
-    A smaller step is taken for idle time. Any step is harmless in a queue whose time never moved.
+    A step of up to a minute counts as idle time. Any step is harmless in a queue whose time never moved.
     """
     return wall - reading.t > JUMP_THRESHOLD and reading.t > 0.0
 
 
 def may_be_ahead(reading: Reading, wall: float) -> bool:
-    """Return True if a server's clock would cut leases or delays short, and this machine's clock is behind it."""
+    """Return True if the server's clock is ahead of both t and our clock, and a jump would shorten a lease or delay."""
     return reading.held and wall - max(reading.t, time.time()) > SKEW_THRESHOLD
 
 

@@ -93,7 +93,7 @@ def _windows_key(seconds: float) -> str | None:
 def read_line() -> str:
     """Read a line from the terminal.
 
-    Python only notes a Ctrl-C that comes just before a read, and the read then blocks. So this waits in steps.
+    A Ctrl-C that comes just before a read does not interrupt it. So wait in short steps, and Python can raise it.
     """
     # `select` refuses a stdin without a descriptor, and on Windows any stdin.
     with suppress(io.UnsupportedOperation):
