@@ -113,8 +113,8 @@ def blocking(request: pytest.FixtureRequest) -> Iterator[FaultyQueue]:
 def crew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Crew:
     """A load whose history is checked.
 
-    The checker measures leases in real time, so the queue's clock keeps that. The clock of `within` falls behind on a
-    busy machine and catches up at the end of its block, which would cut short the leases that began in it.
+    The checker measures leases in real time, so the queue must use real time too. The clock of `within` falls behind
+    on a busy machine and catches up at the end of its block. That would shorten the leases that began in the block.
     """
     monkeypatch.setattr("rqfast.backends.clock.time", SimpleNamespace(**vars(time)))
     return Crew(tmp_path / "crew")

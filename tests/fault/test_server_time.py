@@ -182,7 +182,7 @@ def test_a_client_that_is_seconds_behind_its_server_skips_idle_time(
 
 @pytest.mark.cluster
 def test_a_client_takes_the_time_of_a_server_that_another_client_confirms(one: FaultyQueue) -> None:
-    """The other client's write refuses the jump. Its time is old when the new client reads it."""
+    """Another client writes first, so the jump fails. The time of that write is old when the new client reads it."""
     off = 30.0
     tell(one, off)()
     old = one.open(timeout=30)
