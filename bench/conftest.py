@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from rqfast.database_url import parse_nodes
+from rqfast.arguments.database_url import parse_nodes
 from tests.support.cluster import find_rqlited
 from tests.support.link import Delays, milliseconds
 from tests.support.older import Older, build

@@ -15,7 +15,7 @@ import pytest
 
 import rqfast
 from rqfast.testing import Clock
-from rqfast.transport.backlogs import count_backlogs
+from rqfast.transport.operating.backlogs import count_backlogs
 from tests.support.older import Older
 
 from .harness.claims import MS, WARM, add_claims, blocks_of, in_turn

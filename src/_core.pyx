@@ -35,7 +35,7 @@ from rqfast.errors import (
     Closed, ConfigError, DiskError, DuplicateMessage, InvalidMessage, LeaseLost, MalformedReply, NoResults, OutcomeUnknown,
     OutOfOrder, RqfastError, SchemaError, StatementError, TransactionRefused, Unavailable, ZstdMissing,
 )
-from rqfast.extras import how_to_install
+from rqfast.texts.extras import how_to_install
 
 cdef object _dumps = orjson.dumps
 cdef object _loads = orjson.loads

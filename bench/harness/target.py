@@ -15,7 +15,7 @@ import pytest
 import requests
 
 from rqfast import ConfigError
-from rqfast.database_url import parse_nodes
+from rqfast.arguments.database_url import parse_nodes
 from tests.support.link import Delays, Links
 
 from ..reference import wire

@@ -25,7 +25,7 @@ def scrape(queue: rqfast.Transport[Any]) -> dict[str, float]:
 
 
 def subscriptions(queue: rqfast.Transport[Any]) -> dict[str, int | None]:
-    from rqfast.transport.backlogs import count_backlogs  # Older commits lack it.
+    from rqfast.transport.operating.backlogs import count_backlogs  # Older commits lack it.
 
     return {one.name: one.backlog for one in count_backlogs(queue)}
 

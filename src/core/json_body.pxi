@@ -1,6 +1,6 @@
 # Request and reply encoding.
 
-from rqfast.json_forms import ORJSON_NO_MEMORY as _ORJSON_NO_MEMORY
+from rqfast.encoding.json_forms import ORJSON_NO_MEMORY as _ORJSON_NO_MEMORY
 
 
 def encode_program(list program not None):

@@ -1,13 +1,13 @@
-# Writes Python values as JSON. rqfast.json_forms converts those that orjson does not know.
+# Writes Python values as JSON. rqfast.encoding.json_forms converts those that orjson does not know.
 
 from enum import Enum
 
 from cpython.dict cimport PyDict_Next
 from libc.string cimport strstr
 
-from rqfast.json_forms import field_with, form_of, is_kind, members_of, plain_names, plain_row, record
-from rqfast.model_json import model_json
-from rqfast.object_fields import UnreadableField
+from rqfast.encoding.json_forms import field_with, form_of, is_kind, members_of, plain_names, plain_row, record
+from rqfast.encoding.model_json import model_json
+from rqfast.encoding.object_fields import UnreadableField
 
 # orjson writes the time 01:02:03.075 as "01:02:03.75000", rounds offsets, and refuses a time with a zone. It misses the
 # fields of a dataclass that are not in `__dict__`, and the items that a subclass of dict or list keeps elsewhere.

@@ -16,7 +16,7 @@ from taskiq.kicker import AsyncKicker
 from taskiq.serializers import PickleSerializer
 
 from rqfast.adapters.taskiq import RqfastSchedules
-from rqfast.schedules import Rule
+from rqfast.arguments.schedules import Rule
 from tests.adapters.brokers import is_empty, make_broker, working
 from tests.support.place import Place, run, until
 from tests.support.views import Clock

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from rqfast.arguments.database_url import parse_database_url
 from rqfast.backends.schema_admin import drop_queue
-from rqfast.database_url import parse_database_url
-from rqfast.transport.subscriptions import paused_names, set_paused
+from rqfast.transport.operating.subscriptions import paused_names, set_paused
 from tests.cli.place import Place
 
 collect_ignore: list[str] = []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from rqfast import InvalidMessage, LeaseLost
-from rqfast.validation import MAX_STEP_RESULT
+from rqfast.arguments.validation import MAX_STEP_RESULT
 from tests.support.views import Clock, Lease, Queue, View
 
 

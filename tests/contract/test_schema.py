@@ -9,7 +9,7 @@ import pytest
 
 import rqfast
 from rqfast import ConfigError, SchemaError
-from rqfast.database_url import parse_database_url
+from rqfast.arguments.database_url import parse_database_url
 from rqfast.verify.run import verify
 from tests.support.command import rqfast_command
 from tests.support.legacy_tables import OLD_GROUP, OLD_PUBLISH, make_old, old_publish, order

@@ -16,7 +16,7 @@ import pytest
 
 import rqfast
 from rqfast import OutcomeUnknown, PublishIncomplete, RqfastError, SchemaError, StatementError
-from rqfast.database_url import parse_database_url
+from rqfast.arguments.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
 from tests.support.backends import COLOURS

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from rqfast import Message
-from rqfast.database_url import parse_database_url
+from rqfast.arguments.database_url import parse_database_url
 from rqfast.sql.objects import LEGACY_TRIGGERS as TRIGGERS
 from rqfast.sql.objects import required
 from rqfast.verify.report import DISAGREE, OK, Report

@@ -10,7 +10,7 @@ import pytest
 
 import rqfast
 from rqfast import LeaseLost, OutcomeUnknown, RqfastError, Unavailable
-from rqfast.database_url import parse_database_url
+from rqfast.arguments.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
 from tests.support.cluster import Node, wait_until

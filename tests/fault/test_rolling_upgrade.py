@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from rqfast.database_url import parse_database_url
+from rqfast.arguments.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
 from tests.fault.recorded import Crew

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 import rqfast
-from rqfast.database_url import parse_database_url
+from rqfast.arguments.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
 from tests.fault.queues import repair

@@ -11,7 +11,7 @@ from contextlib import closing
 import pytest
 
 import rqfast
-from rqfast.database_url import parse_database_url
+from rqfast.arguments.database_url import parse_database_url
 from rqfast.sql.objects import required
 from rqfast.verify.report import DISAGREE, OK, UNKNOWN, Report
 from rqfast.verify.run import verify

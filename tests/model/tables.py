@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable
 from math import inf
 
-from rqfast.group_filter import GroupFilter
+from rqfast.arguments.group_filter import GroupFilter
 from rqfast.sql import Statements
 
 from .clients import Client, Row

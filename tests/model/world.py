@@ -39,8 +39,8 @@ from rqfast._core import (
     share_deadline,
     shortest_program,
 )
+from rqfast.arguments.schedules import CATCH_UP, Rule, run_now
 from rqfast.dispatch.claims.timers import DueTimers
-from rqfast.schedules import CATCH_UP, Rule, run_now
 from rqfast.sql import Statements, migrations
 
 from .clients import Answer, Client, Lane, NotApplied, Row

@@ -8,7 +8,7 @@ import threading
 import pytest
 
 from bench.reference import Event
-from rqfast.database_url import parse_database_url
+from rqfast.arguments.database_url import parse_database_url
 from rqfast.sql.migrations import SCHEMA_VERSION
 from rqfast.verify.run import verify
 from tests.moving.mixed import MixedQueue, triggers

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from rqfast.extras import how_to_install
+from rqfast.texts.extras import how_to_install
 from tests.support.script import run_python
 
 SCRIPT = """

@@ -21,7 +21,7 @@ def test_the_loader_lists_each_sql_file():
 
 def test_the_hook_lists_each_module_of_rqfast_that_the_core_imports():
     core = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "src").rglob("*.p[xy][ix]"))
-    imported = set(re.findall(r"^\s*(?:from|import) (rqfast\.\w+)", core, re.MULTILINE))
+    imported = set(re.findall(r"^\s*(?:from|import) (rqfast\.[\w.]+)", core, re.MULTILINE))
     hook = (PACKAGE / "adapters/_pyinstaller/hook-rqfast.py").read_text(encoding="utf-8")
     assert imported and imported <= set(re.findall(r'"([\w.]+)"', hook))
 

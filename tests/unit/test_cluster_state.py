@@ -3,8 +3,8 @@
 import orjson
 import pytest
 
+from rqfast.arguments.database_url import parse_url
 from rqfast.backends.rqlite.cluster import Cluster
-from rqfast.database_url import parse_url
 
 A, B, C = (f"http://127.0.0.1:{port}" for port in (1001, 1002, 1003))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from rqfast.text import MAX_LENGTH, describe_exception, describe_for_log
+from rqfast.texts.text import MAX_LENGTH, describe_exception, describe_for_log
 
 
 class Panic(BaseException):

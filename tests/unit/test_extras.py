@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from rqfast.extras import PACKAGES, how_to_install
+from rqfast.texts.extras import PACKAGES, how_to_install
 
 
 @pytest.mark.parametrize("extra", PACKAGES)

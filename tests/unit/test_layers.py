@@ -21,12 +21,11 @@ LAYERS = [
     {"inbox", "verify", "hub", "tables"},
     {"dispatch"},
     {"backends"},
-    {"options", "group_filter", "schedules", "hooks", "database_url", "error_kinds"},
-    {"sql", "text", "units", "redaction", "validation", "messages", "call_future"},
+    {"arguments", "hooks"},
+    {"sql", "messages", "call_future"},
     {"_core"},
-    {"json_forms"},
-    {"errors", "model_json"},
-    {"old_forms", "extras", "object_fields", "process_bound"},
+    {"errors"},
+    {"old_forms", "encoding", "texts"},
 ]
 DEPTH = {name: depth for depth, layer in enumerate(LAYERS) for name in layer}
 

@@ -9,8 +9,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from rqfast import ConfigError, InvalidMessage
+from rqfast.arguments.schedules import MAX_RUNS, Rule
 from rqfast.dispatch.claims.timers import DueTimers
-from rqfast.schedules import MAX_RUNS, Rule
 from rqfast.sql import Statements
 
 MADRID = ZoneInfo("Europe/Madrid")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rqfast.units import parse_duration, parse_rate
+from rqfast.texts.units import parse_duration, parse_rate
 
 
 def test_durations():

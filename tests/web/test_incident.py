@@ -11,7 +11,7 @@ from datetime import timedelta
 import pytest
 
 import rqfast
-from rqfast.text import amount
+from rqfast.texts.text import amount
 from rqfast.web.charts import make_charts
 from rqfast.web.data import Point
 from rqfast.web.indent import indent_json

@@ -21,7 +21,7 @@ from datetime import UTC, datetime, timedelta
 from functools import cached_property, partial
 from typing import Any, Unpack
 
-from ..extras import how_to_install
+from ..texts.extras import how_to_install
 
 try:
     from taskiq import (
@@ -49,13 +49,13 @@ except ModuleNotFoundError as _error:
         f"rqfast.adapters.taskiq needs taskiq; {how_to_install('taskiq')}", name=_error.name
     ) from None
 
-from .. import validation
 from .._core import Lease
+from ..arguments import validation
+from ..arguments.schedules import Rule
 from ..errors import OutcomeUnknown, RqfastError, Unavailable, ZstdMissing
 from ..messages import Duration, Message
-from ..redaction import redact_options, redact_url
-from ..schedules import Rule
 from ..sql.task_results import RESULT, RESULTS_TABLE, RESULTS_TABLE_EXISTS, save_result
+from ..texts.redaction import redact_options, redact_url
 from ..transport.aio import AsyncTransport
 from ..transport.connect import connect, connect_async
 from ..transport.sync import Transport

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import gettempdir
 
-from ..database_url import DatabaseUrl, sqlite_path
+from ..arguments.database_url import DatabaseUrl, sqlite_path
 from ..errors import ConfigError, RqfastError
 from .backup_folder import temporary_folder
 from .backup_formats import copy_backup

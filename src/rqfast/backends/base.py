@@ -140,7 +140,8 @@ class Backend(Protocol):
 
     A new backend also needs
 
-    - transport classes next to `transport/sqlite.py`, and its URLs in `database_url.py` and `transport/connect.py`
+    - transport classes next to `transport/sqlite.py`, and its URLs in `arguments/database_url.py` and
+      `transport/connect.py`
     - its own case where `is_rqlite` chooses the database: in `backends/schema_admin.py`, `backends/backup.py`,
       `cli/`, `web/connection.py` and `adapters/django/backend.py`
     - an entry in `tests/support/backends.py` and in `tests/support/selection.py`

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import orjson
 
-from ..database_url import DatabaseUrl, default_discover, parse_nodes, sqlite_path
+from ..arguments.database_url import DatabaseUrl, default_discover, parse_nodes, sqlite_path
 from ..errors import ConfigError, SchemaError
 from ..sql import Statements, harel, migrations
 from ..sql.definitions import Definition, all_names, definitions, is_lost_query

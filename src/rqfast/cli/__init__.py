@@ -10,7 +10,7 @@ import json
 import os
 import sys
 
-from ..extras import how_to_install
+from ..texts.extras import how_to_install
 
 NEEDS = ("typer", "rich")
 # A supervisor passes it to its processes. See `common/supervised.py`.

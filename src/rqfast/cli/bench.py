@@ -12,8 +12,8 @@ import orjson
 import typer
 
 from .. import old_forms
+from ..arguments.database_url import DatabaseUrl
 from ..backends.schema_admin import drop_queue
-from ..database_url import DatabaseUrl
 from ..errors import RqfastError
 from ..soak.run import new_queue_name
 from ..transport.aio import AsyncTransport

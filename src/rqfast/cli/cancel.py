@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from ..text import count
+from ..texts.text import count
 from .common.console import print_result
 from .common.database import name_of, open_queue
 from .common.options import Json, Queue, Url

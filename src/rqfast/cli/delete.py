@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..text import describe_queue
+from ..texts.text import describe_queue
 from .common.console import print_result
 from .common.database import name_of, open_queue
 from .common.exit_codes import CommandError

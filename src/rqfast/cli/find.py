@@ -6,9 +6,9 @@ from typing import Annotated, Any
 
 import typer
 
-from ..error_kinds import headline
 from ..messages import FoundMessage
-from ..text import brief, escape_control_characters
+from ..texts.text import brief, escape_control_characters
+from ..transport.operating.error_kinds import headline
 from .common.console import Column
 from .common.database import open_queue
 from .common.exit_codes import FAILED, InvalidUsage

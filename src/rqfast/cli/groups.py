@@ -8,7 +8,7 @@ from typing import Annotated, Literal, TypeAlias
 import typer
 
 from ..old_forms import current_state
-from ..transport.admin import STATES
+from ..transport.operating.admin import STATES
 from .common.console import print_list, print_text
 from .common.database import open_queue
 from .common.group_table import COLUMNS

@@ -7,9 +7,9 @@ from typing import Annotated
 
 import typer
 
-from ..text import age, brief, describe_queue
-from ..transport.operator_api import OperatorApi
-from ..units import parse_duration
+from ..texts.text import age, brief, describe_queue
+from ..texts.units import parse_duration
+from ..transport.operating.operator_api import OperatorApi
 from .common.console import Column, print_result
 from .common.database import name_of, open_queue
 from .common.exit_codes import InvalidUsage

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ..arguments.database_url import parse_database_url
 from ..backends.base import Backend
 from ..backends.hub.address import HUB_VARIABLE, hub_path
 from ..backends.hub.client import read_status
 from ..backends.schema_admin import read_schema
-from ..database_url import parse_database_url
 from ..errors import RqfastError
 from ..sql.names import harel_prefix
 from ..transport.connect import make_backend

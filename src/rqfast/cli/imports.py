@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from ..text import brief, describe_queue
+from ..texts.text import brief, describe_queue
 from .common.console import Column, print_list, print_result
 from .common.database import name_of, open_queue
 from .common.exit_codes import CommandError

@@ -8,9 +8,9 @@ from typing import Annotated, Literal
 import typer
 
 from .. import messages
-from ..text import age, describe_queue
-from ..transport.operator_api import OperatorApi
-from ..units import parse_rate
+from ..texts.text import age, describe_queue
+from ..texts.units import parse_rate
+from ..transport.operating.operator_api import OperatorApi
 from .common.console import Column, print_list, print_result
 from .common.database import name_of, open_queue
 from .common.exit_codes import CommandError, InvalidUsage

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..transport.subscriptions import read_subscriptions
+from ..transport.operating.subscriptions import read_subscriptions
 from .common.console import print_result
 from .common.database import name_of, open_queue
 from .common.options import GroupOrAll, Json, Queue, SubscriptionName, Url

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..text import brief, escape_control_characters
+from ..texts.text import brief, escape_control_characters
 from .common.console import Column
 from .common.database import open_queue
 from .common.messages import print_messages

@@ -6,8 +6,8 @@ from typing import Annotated, Any
 
 import typer
 
-from ..text import count
-from ..transport.operator_api import OperatorApi
+from ..texts.text import count
+from ..transport.operating.operator_api import OperatorApi
 from ..transport.sync import Transport
 from .common.console import print_result
 from .common.database import name_of, open_queue

@@ -10,7 +10,7 @@ import typer
 
 from ..backends.schema_admin import drop_queue, read_schema
 from ..messages import Stats
-from ..text import count, describe_queue
+from ..texts.text import count, describe_queue
 from .common.console import Column, print_list, print_result
 from .common.database import open_queue, resolve_database
 from .common.exit_codes import InvalidUsage

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from ..transport.operator_api import OperatorApi
+from ..transport.operating.operator_api import OperatorApi
 from .common.console import print_result
 from .common.database import name_of, open_queue
 from .common.exit_codes import CommandError

@@ -8,11 +8,11 @@ from typing import Annotated, Any
 
 import typer
 
-from ..group_filter import GroupFilter
-from ..text import count, describe_queue, escape_control_characters, timestamp
-from ..transport.operator_api import OperatorApi
-from ..transport.replay import Replay
-from ..transport.subscriptions import read_subscriptions
+from ..arguments.group_filter import GroupFilter
+from ..texts.text import count, describe_queue, escape_control_characters, timestamp
+from ..transport.operating.operator_api import OperatorApi
+from ..transport.operating.replay import Replay
+from ..transport.operating.subscriptions import read_subscriptions
 from ..transport.sync import Transport
 from .common.console import print_result
 from .common.database import name_of, open_queue

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..text import count
+from ..texts.text import count
 from .common.console import print_result
 from .common.database import name_of, open_queue
 from .common.options import GroupOrAll, Json, Queue, SubscriptionName, Url

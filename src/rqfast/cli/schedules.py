@@ -9,7 +9,7 @@ from typing import Annotated, Any, TypeAlias
 import typer
 
 from ..messages import ScheduleInfo
-from ..text import brief, describe_queue
+from ..texts.text import brief, describe_queue
 from ..transport.sync import Transport
 from .common.console import Column, print_list, print_result
 from .common.database import name_of, open_queue

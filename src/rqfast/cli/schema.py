@@ -11,7 +11,7 @@ from ..backends.schema_admin import DatabaseSchema, check_schema, finish_migrati
 from ..sql.migrations import needs_upgrade
 from ..sql.names import is_shared
 from ..sql.objects import LEGACY_TRIGGERS
-from ..text import count, describe_queue
+from ..texts.text import count, describe_queue
 from ..transport.connect import connect
 from .common.console import json_line, print_facts, print_result, print_text, redact_url
 from .common.database import resolve_database

@@ -13,7 +13,7 @@ import typer
 from ..soak.plan import MAX_PROCESSES, Plan
 from ..soak.report import missing_coverage, summary, verdict, write_report
 from ..soak.run import Result, new_queue_name
-from ..text import count
+from ..texts.text import count
 from .common.console import print_facts, print_text, redact_url
 from .common.database import resolve_database, temporary_database
 from .common.exit_codes import FAILED, OK, USAGE

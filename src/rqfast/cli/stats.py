@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict
 
 from ..observe.metrics import count_by_state
-from ..text import age, count
+from ..texts.text import age, count
 from .common.console import json_line, print_facts, print_text
 from .common.options import Json, Queue, Url
 from .common.queue_stats import read_stats

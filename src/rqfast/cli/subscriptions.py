@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import asdict
 
-from ..text import age
-from ..transport.backlogs import SubscriptionStats, count_backlogs
-from ..transport.operator_api import OperatorApi
-from ..transport.subscriptions import read_subscriptions
+from ..texts.text import age
+from ..transport.operating.backlogs import SubscriptionStats, count_backlogs
+from ..transport.operating.operator_api import OperatorApi
+from ..transport.operating.subscriptions import read_subscriptions
 from .common.console import Column, print_list, print_text
 from .common.database import name_of, open_queue
 from .common.options import Json, Queue, Url

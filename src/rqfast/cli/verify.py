@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from ..errors import RqfastError
-from ..text import count, describe_queue
+from ..texts.text import count, describe_queue
 from ..verify.report import DISAGREE, OK, UNKNOWN, Report, TableState
 from ..verify.run import verify as run_checks
 from .common.console import Column, json_line, print_table, print_text, row_of

@@ -12,11 +12,11 @@ from typing import Annotated
 import typer
 
 from .. import old_forms
+from ..arguments.database_url import DatabaseUrl
 from ..backends.schema_admin import read_schema
-from ..database_url import DatabaseUrl
 from ..errors import ConfigError, RqfastError
-from ..extras import how_to_install
 from ..sql.migrations import needs_upgrade
+from ..texts.extras import how_to_install
 from .common.console import print_text
 from .common.database import resolve_database
 from .common.exit_codes import InvalidUsage

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from dataclasses import asdict
 
-from ..text import age, brief, count
-from ..transport.operator_api import OperatorApi, Unserved
+from ..texts.text import age, brief, count
+from ..transport.operating.operator_api import OperatorApi, Unserved
 from .common.console import Column, print_list, print_text
 from .common.database import open_queue
 from .common.options import Json, Queue, Url

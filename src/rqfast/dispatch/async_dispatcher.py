@@ -24,10 +24,10 @@ from .._core import (
     share_deadline,
     start_timeout,
 )
+from ..arguments.options import TransportOptions, default_worker_id
 from ..backends.base import Backend, Query, Rows
 from ..call_future import CallFuture, TaskFuture
 from ..errors import Closed, Unavailable, WrongLoop
-from ..options import TransportOptions, default_worker_id
 from .batch_sender import BatchSender
 from .claims import notify
 from .claims.claim_ahead import ClaimAhead

@@ -24,11 +24,11 @@ from .._core import (
     Transaction,
     start_timeout,
 )
+from ..arguments.options import TransportOptions
 from ..backends.base import Backend, Query
 from ..backends.clock import QueueClock
 from ..backends.locks import NonReentrantLock
 from ..errors import Closed, RqfastError, Unavailable
-from ..options import TransportOptions
 from ..sql import Statements
 from .async_dispatcher import DRAIN_TIMEOUT, Dispatcher
 from .claims.loop_claims import CLOSED

@@ -30,13 +30,13 @@ from .._core import (
     start_timeout,
     unclaim,
 )
+from ..arguments.options import TransportOptions
 from ..backends.base import Query
 from ..backends.clock import QueueClock
 from ..backends.locks import NonReentrantLock
 from ..backends.sqlite.database import MAX_BATCH_SIZE, SqliteDatabase
 from ..backends.sqlite.user_connection import UserConnectionPublisher
 from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable
-from ..options import TransportOptions
 from ..sql import Statements
 from ..sql.user_statements import for_sqlite
 from .claims import notify

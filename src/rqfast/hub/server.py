@@ -12,7 +12,7 @@ from ..backends.base import Backend
 from ..backends.hub.frames import HEARTBEAT, PROTOCOL
 from ..errors import ConfigError
 from ..sql.migrations import SCHEMA_VERSION
-from ..text import describe_queue
+from ..texts.text import describe_queue
 from .connection import ClientConnection
 from .merger import Counts, Merger
 from .socket import listen

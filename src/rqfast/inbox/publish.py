@@ -9,8 +9,8 @@ from typing import Any
 
 import orjson
 
-from .. import validation
 from .._core import MAX_EVENT_SIZE, Transaction, make_publish
+from ..arguments import validation
 from ..backends.base import QueueInfo
 from ..errors import ConfigError, InvalidMessage
 from ..sql.user_statements import name_statements

@@ -10,8 +10,8 @@ from typing import Any
 
 import orjson
 
+from ..arguments.group_filter import GroupFilter, prefix_upper_bound
 from ..dispatch.claims.poll_policy import PollPauses
-from ..group_filter import GroupFilter, prefix_upper_bound
 from .statements import InboxStatements, Search
 
 # After how many claims the search changes its direction.

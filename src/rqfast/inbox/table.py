@@ -9,8 +9,8 @@ from datetime import datetime
 from types import MappingProxyType, NoneType
 from typing import Annotated, Any, ClassVar, Self, get_args, get_origin, get_type_hints
 
+from ..arguments.group_filter import GroupFilter
 from ..errors import ConfigError
-from ..group_filter import GroupFilter
 from .columns import HEADER, ROLES, Column, Group, Header, Role
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_$]*")

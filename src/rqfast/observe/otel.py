@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 
-from ..extras import how_to_install
+from ..texts.extras import how_to_install
 
 try:
     from opentelemetry import context as contexts

@@ -18,7 +18,7 @@ from itertools import accumulate
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from ..extras import how_to_install
+from ..texts.extras import how_to_install
 
 try:
     from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric

@@ -14,12 +14,13 @@ from typing import Any, NamedTuple
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import REGISTRY, Collector, CollectorRegistry
 
-from .. import old_forms, validation
+from .. import old_forms
+from ..arguments import validation
 from ..errors import ConfigError, RqfastError
 from ..messages import Stats
-from ..redaction import redact_options, redact_url
-from ..transport.backlogs import SubscriptionStats, count_backlogs
+from ..texts.redaction import redact_options, redact_url
 from ..transport.connect import connect
+from ..transport.operating.backlogs import SubscriptionStats, count_backlogs
 from ..transport.sync import Transport
 from .metrics import count_by_state
 

@@ -34,7 +34,7 @@ from typing import Any, TypeVar
 import orjson
 
 from .._core import Lease
-from ..database_url import parse_database_url
+from ..arguments.database_url import parse_database_url
 from ..errors import OutcomeUnknown, Unavailable
 from ..transport.aio import AsyncTransport
 from ..transport.connect import connect, connect_async

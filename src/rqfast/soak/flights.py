@@ -11,7 +11,7 @@ from typing import Any
 
 import orjson
 
-from ..extras import missing_data
+from ..texts.extras import missing_data
 from .errors import SoakError
 from .recorder import Item
 

@@ -18,8 +18,8 @@ from functools import partial
 from itertools import islice
 from typing import Protocol
 
+from ..arguments.database_url import parse_database_url
 from ..backends.schema_admin import drop_queue
-from ..database_url import parse_database_url
 from ..errors import RqfastError, SchemaError
 from ..transport.connect import connect
 from .checker import CheckResult, check

@@ -9,9 +9,9 @@ from typing import Any, TypeVar
 
 import orjson
 
+from ..arguments.schedules import Rule
 from ..errors import OutcomeUnknown, Unavailable
 from ..messages import ScheduleInfo
-from ..schedules import Rule
 from ..transport.sync import Transport
 from .errors import SoakError
 from .journal import DONE, SCHEDULE, UNKNOWN, Journal, Sent

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._core import CONSTANTS, ROWS
-from ..extras import missing_data
+from ..texts.extras import missing_data
 
 # The .sql files in each folder. With this list, an installation that lacks one can say which.
 _FILE_NAMES = {

@@ -283,7 +283,7 @@ CREATE TABLE {schedules}(
     paused INT NOT NULL DEFAULT 0,
     group_id TEXT NOT NULL,
     event TEXT NOT NULL,
-    rule TEXT NOT NULL  -- JSON, see schedules.py
+    rule TEXT NOT NULL  -- JSON, see arguments/schedules.py
 ) WITHOUT ROWID
 
 -- name: day_offset

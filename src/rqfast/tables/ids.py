@@ -7,7 +7,7 @@ import sys
 from enum import Enum
 from typing import Any
 
-from ..json_forms import is_kind, json_form
+from ..encoding.json_forms import is_kind, json_form
 
 # From here on, a float stands for several whole numbers.
 MAX_EXACT_FLOAT = 2**53

@@ -15,7 +15,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 from .._core import JsonText, dump_json, int96_texts, iso_texts, join_columns, row_json
-from ..json_forms import is_nan, record
+from ..encoding.json_forms import is_nan, record
 from .ids import MAX_EXACT_FLOAT
 from .paths import ABSENT, FieldReader, find
 

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterable, AsyncIterator, Iterable
 from functools import lru_cache
 from typing import Any
 
-from ..json_forms import is_kind, is_record
-from ..object_fields import is_mapped
+from ..encoding.json_forms import is_kind, is_record
+from ..encoding.object_fields import is_mapped
 
 
 def prefer_async(source: Any) -> Any:

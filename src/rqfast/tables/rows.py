@@ -8,10 +8,10 @@ from itertools import chain, repeat
 from typing import Any
 
 from .._core import check_id, row_json
+from ..encoding.json_forms import field_value, fields_of, is_record, plain_row, refused_field
 from ..errors import InvalidMessage
-from ..json_forms import field_value, fields_of, is_record, plain_row, refused_field
 from ..messages import Message, PublishItem, RowField
-from ..text import listed
+from ..texts.text import listed
 from .cutting import LargeRow, Pieces, cut_piece
 from .ids import id_text
 from .paths import ABSENT, MissingKeys, find, last_parent

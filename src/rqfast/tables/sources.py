@@ -9,9 +9,9 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
+from ..encoding.json_forms import fields_of, is_kind, record
 from ..errors import ConfigError
-from ..extras import how_to_install
-from ..json_forms import fields_of, is_kind, record
+from ..texts.extras import how_to_install
 from .cutting import Pieces
 from .pieces import Column, Piece
 from .versions import check_version

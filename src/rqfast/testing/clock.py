@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
-from .. import validation
+from ..arguments import validation
 from ..inbox.publish import to_iso8601
 from ..inbox.table import Inbox
 from ..sql.names import quote

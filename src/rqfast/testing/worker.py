@@ -9,7 +9,7 @@ from copy import copy
 from datetime import timedelta
 from typing import Any, Self, TypeVar
 
-from .. import validation
+from ..arguments import validation
 from ..dispatch.claims import notify
 from ..dispatch.threads.loop_thread import LoopThread
 from ..errors import ConfigError, RqfastError, SchemaError

@@ -13,8 +13,10 @@ from functools import cached_property, partial
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeAlias, TypeVar, overload
 
-from .. import validation
 from .._core import EXTEND, Claim, Lease, Settlement, Stream, Transaction
+from ..arguments import validation
+from ..arguments.options import TransportOptions
+from ..arguments.schedules import Rule
 from ..backends.base import Backend, Query
 from ..call_future import CallFuture, NotedFuture, TaskFuture, marked_as_coroutine_functions, wait_until_done
 from ..dispatch.async_dispatcher import Dispatcher
@@ -22,6 +24,7 @@ from ..dispatch.claims.jobs import Job, run_job_async
 from ..dispatch.producers.outgoing import with_notes
 from ..dispatch.producers.publish_many import RowFeed, publish_rows_async, start_rows
 from ..dispatch.producers.publish_soon_async import TaskOutgoing
+from ..encoding.process_bound import ProcessBound
 from ..errors import LeaseLost, RqfastError, Unavailable
 from ..inbox.publish import PreparedRow
 from ..inbox.table import Address, Inbox
@@ -42,15 +45,12 @@ from ..messages import (
     WorkerInfo,
 )
 from ..old_forms import TransportType
-from ..options import TransportOptions
-from ..process_bound import ProcessBound
-from ..redaction import repr_of
-from ..schedules import Rule
 from ..tables.query_results import prefer_async
-from .admin import AdminFactory, R
+from ..texts.redaction import repr_of
+from .operating.admin import AdminFactory, R
+from .operating.replay import Replay
 from .operations import OperationFactory, lease_list, lost_leases, message_list, reported, seqs_or_raise
 from .publish_hooks import UNOBSERVED, PublishCall, PublishHooks
-from .replay import Replay
 from .types import T
 from .worker_api import WorkerApi
 

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import cache
 from typing import Any, TypeVar, Unpack
 
+from ..arguments.database_url import QUEUE_VARIABLE, DatabaseUrl, parse_database_url
+from ..arguments.options import TransportOptions, reject_unknown_options
 from ..backends.base import Backend
-from ..database_url import QUEUE_VARIABLE, DatabaseUrl, parse_database_url
 from ..hooks import Hooks, HookSet, validate_hooks
-from ..options import TransportOptions, reject_unknown_options
-from ..redaction import redact_options, redact_url
+from ..texts.redaction import redact_options, redact_url
 from . import rqlite, sqlite
 from .aio import AsyncTransport, PendingConnection
 from .publish_hooks import PublishHooks

@@ -10,16 +10,17 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from operator import attrgetter
 from typing import Any
 
-from .. import _core, validation
+from .. import _core
+from ..arguments import validation
+from ..arguments.group_filter import GroupFilter, Prefixes
+from ..arguments.options import TransportOptions, default_worker_id
 from ..backends.base import Query, QueueInfo, Rows
 from ..dispatch.combined_results import accurate_error
 from ..dispatch.producers.outgoing import Outgoing
 from ..dispatch.producers.publish_many import MAX_SIZE, Resume
 from ..errors import ConfigError, InvalidMessage, LeaseLost, RqfastError
-from ..group_filter import GroupFilter, Prefixes
 from ..inbox.publish import PreparedRow, prepare_row
 from ..messages import Message, RowField
-from ..options import TransportOptions, default_worker_id
 from ..sql.names import check_queue
 from ..sql.user_statements import NamedStatement, check_statements, name_statements
 from .other_queue import publish_statements, queue_key

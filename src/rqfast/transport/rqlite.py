@@ -8,13 +8,13 @@ import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic
 
-from .. import validation
-from ..database_url import default_discover, parse_nodes
+from ..arguments import validation
+from ..arguments.database_url import default_discover, parse_nodes
+from ..arguments.options import TransportOptions, split_options
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
+from ..encoding.process_bound import ProcessBound
 from ..errors import ConfigError, Unavailable
-from ..options import TransportOptions, split_options
-from ..process_bound import ProcessBound
-from ..redaction import redact_options, redact_url
+from ..texts.redaction import redact_options, redact_url
 from .aio import AsyncTransport, PendingConnection
 from .sync import Transport
 from .types import D, T

@@ -9,17 +9,17 @@ import weakref
 from collections.abc import Callable
 from typing import Any, Generic
 
-from .. import validation
+from ..arguments import validation
+from ..arguments.database_url import sqlite_path
+from ..arguments.options import TransportOptions, split_options
 from ..backends.hub.address import chosen_hub
 from ..backends.sqlite.backend import SqliteBackend
 from ..backends.sqlite.database import SYNCHRONOUS, SqliteDatabase
-from ..database_url import sqlite_path
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
+from ..encoding.process_bound import ProcessBound
 from ..errors import ConfigError, RqfastError
-from ..options import TransportOptions, split_options
-from ..process_bound import ProcessBound
-from ..redaction import redact_url
+from ..texts.redaction import redact_url
 from .aio import AsyncTransport, PendingConnection
 from .sync import Transport
 from .types import D, T

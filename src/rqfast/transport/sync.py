@@ -13,7 +13,6 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, overload
 
-from .. import validation
 from .._core import (
     Claim,
     Lease,
@@ -25,6 +24,9 @@ from .._core import (
     collect_results,
     share_deadline,
 )
+from ..arguments import validation
+from ..arguments.options import TransportOptions
+from ..arguments.schedules import Rule
 from ..backends.base import Query
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
@@ -51,13 +53,11 @@ from ..messages import (
     WorkerInfo,
 )
 from ..old_forms import TransportType
-from ..options import TransportOptions
-from ..redaction import repr_of
-from ..schedules import Rule
-from .admin import AdminFactory, R
+from ..texts.redaction import repr_of
+from .operating.admin import AdminFactory, R
+from .operating.replay import Replay
 from .operations import OperationFactory, lease_list, lost_leases, message_list, reported, seqs_or_raise
 from .publish_hooks import UNOBSERVED, PublishCall, PublishHooks
-from .replay import Replay
 from .types import T
 
 log: logging.Logger = logging.getLogger("rqfast")

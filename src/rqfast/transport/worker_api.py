@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
-from .. import validation
 from .._core import (
     DEAD,
     MAX_LARGE,
@@ -27,12 +26,13 @@ from .._core import (
     start_wait,
     unclaim,
 )
+from ..arguments import validation
+from ..arguments.schedules import Rule
 from ..backends.base import Query, ReadFunction
 from ..backends.commit_watch import CommitWatch
 from ..messages import PublishItem
-from ..schedules import Rule
 from ..sql import Statements
-from .admin import json_list
+from .operating.admin import json_list
 from .publish_hooks import UNOBSERVED
 
 if TYPE_CHECKING:

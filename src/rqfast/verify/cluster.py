@@ -7,9 +7,9 @@ import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from ..arguments.database_url import DatabaseUrl
 from ..backends.rqlite.http import RqliteClient
 from ..backends.schema_admin import AdminConnection, with_admin_connection
-from ..database_url import DatabaseUrl
 from ..errors import RqfastError
 from ..sql import Statements
 from .nodes import Nodes

@@ -17,7 +17,7 @@ from ..errors import SchemaError, StatementError
 from ..sql import Statements
 from ..sql.definitions import Definition, verify_statement
 from ..sql.objects import Version
-from ..text import describe_queue
+from ..texts.text import describe_queue
 from .checks import CHECKS, Check, finding
 from .objects import check_objects
 from .report import Finding, Report

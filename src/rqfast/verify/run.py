@@ -9,15 +9,15 @@ from typing import Any
 
 import orjson
 
+from ..arguments.database_url import DatabaseUrl
 from ..backends.schema_admin import AdminConnection, warn_of_harel, with_admin_connection
-from ..database_url import DatabaseUrl
 from ..errors import SchemaError
 from ..sql import Statements, migrations
 from ..sql.definitions import all_names
 from ..sql.loader import FILES
 from ..sql.names import check_queue
 from ..sql.objects import CURRENT, Version, required
-from ..text import describe_queue
+from ..texts.text import describe_queue
 from .compare import TableChecksums, advance
 from .derived_data import STATEMENT_ERRORS, QueueChecker
 from .nodes import NodeLost, Nodes, describe, progress_markers, wait_for_same_index

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from ..text import count, describe_for_log, escape_control_characters
-from ..transport.subscriptions import set_paused
+from ..texts.text import count, describe_for_log, escape_control_characters
+from ..transport.operating.subscriptions import set_paused
 from ..transport.sync import Transport
 from . import targets
 from .targets import Filter, Targets

@@ -21,11 +21,11 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
-from ..database_url import parse_database_url
-from ..error_kinds import headline
+from ..arguments.database_url import parse_database_url
 from ..errors import ConfigError, InvalidMessage, RqfastError, Unavailable
-from ..extras import missing_data
-from ..text import age, amount, brief, count, describe_queue
+from ..texts.extras import missing_data
+from ..texts.text import age, amount, brief, count, describe_queue
+from ..transport.operating.error_kinds import headline
 from .actions import ACTIONS
 from .addresses import QUEUE_PATH, Addresses
 from .charts import make_charts

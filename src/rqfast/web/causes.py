@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..messages import GroupInfo, WorkerInfo
-from ..transport.operator_api import OperatorApi
-from ..transport.subscriptions import KnownSubscription, paused_for, read_subscriptions
+from ..transport.operating.operator_api import OperatorApi
+from ..transport.operating.subscriptions import KnownSubscription, paused_for, read_subscriptions
 from ..transport.sync import Transport
 
 # The end of a sentence in `WorkerInfo.overdue`. Workers report the group only there, as a Python literal.

@@ -8,11 +8,11 @@ from dataclasses import replace
 from threading import Lock
 from typing import Any, TypeVar
 
+from ..arguments.database_url import DatabaseUrl
 from ..backends.schema_admin import read_schema
-from ..database_url import DatabaseUrl
 from ..errors import Closed, SchemaError
 from ..sql.migrations import needs_upgrade
-from ..text import describe_queue
+from ..texts.text import describe_queue
 from ..transport.connect import connect
 from ..transport.sync import Transport
 from ..verify.cluster import ClusterState, read_cluster

@@ -10,13 +10,13 @@ from heapq import nlargest
 from itertools import islice
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from ..error_kinds import ErrorKind, group_by_error
 from ..errors import InvalidMessage
 from ..messages import DeadLetter, FoundMessage, Limit, ScheduleInfo, Stats, StoredMessage, WorkerInfo
 from ..observe.metrics import count_by_state
-from ..transport.backlogs import SubscriptionStats, count_backlogs
-from ..transport.operator_api import MAX_EXAMPLES, OperatorApi, Unserved
-from ..transport.subscriptions import KnownSubscription, read_subscriptions
+from ..transport.operating.backlogs import SubscriptionStats, count_backlogs
+from ..transport.operating.error_kinds import ErrorKind, group_by_error
+from ..transport.operating.operator_api import MAX_EXAMPLES, OperatorApi, Unserved
+from ..transport.operating.subscriptions import KnownSubscription, read_subscriptions
 from ..transport.sync import Transport
 from .causes import GroupList, explain, find_blockers
 from .connection import Connection

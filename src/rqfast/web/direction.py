@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from ..text import RIGHT_TO_LEFT, escape_control_characters
+from ..texts.text import RIGHT_TO_LEFT, escape_control_characters
 
 # The templates escape < and > in all values, so only tags have them.
 _TEXT = re.compile(r"(<title>|>)([^<]+)")

@@ -10,10 +10,10 @@ from threading import Lock
 
 from starlette.exceptions import HTTPException
 
+from ..arguments.database_url import DatabaseUrl
 from ..backends.schema_admin import AdminConnection, with_admin_connection
-from ..database_url import DatabaseUrl
 from ..sql import Statements
-from ..text import describe_queue
+from ..texts.text import describe_queue
 from .connection import Connection
 from .data import QueueData
 from .shared_reads import Reading, SharedReads

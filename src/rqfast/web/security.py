@@ -18,7 +18,7 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from ..text import escape_control_characters
+from ..texts.text import escape_control_characters
 
 log: logging.Logger = logging.getLogger("rqfast.web")
 

@@ -14,13 +14,13 @@ from typing import Any
 
 from ..errors import InvalidMessage
 from ..messages import GroupInfo
-from ..text import count, escape_control_characters
-from ..transport.admin import SORTS_LAST
-from ..transport.operator_api import OperatorApi
-from ..transport.paused_groups import PausedGroups
-from ..transport.subscriptions import read_subscriptions
+from ..texts.text import count, escape_control_characters
+from ..texts.units import parse_rate
+from ..transport.operating.admin import SORTS_LAST
+from ..transport.operating.operator_api import OperatorApi
+from ..transport.operating.paused_groups import PausedGroups
+from ..transport.operating.subscriptions import read_subscriptions
 from ..transport.sync import Transport
-from ..units import parse_rate
 from .data import state_filter
 
 PAGE = 10_000

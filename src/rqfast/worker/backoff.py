@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from .. import validation
+from ..arguments import validation
 from ..errors import ConfigError
 from ..messages import Duration
 

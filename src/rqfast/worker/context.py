@@ -9,11 +9,11 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from .. import validation
+from ..arguments import validation
+from ..encoding.process_bound import ProcessBound
 from ..errors import InvalidMessage, RqfastError
 from ..messages import Duration, Header, PublishItem
 from ..old_forms import OldContext
-from ..process_bound import ProcessBound
 from ..sql.user_statements import check_statements
 from .call.threads import run_on_loop
 from .steps.steps import HandlerCall

@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, fields
 from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
 
-from .. import validation
+from ..arguments import validation
 from ..errors import _unpickle
 from ..messages import Duration, PublishItem
 from ..old_forms import OldAck, loads_old_pickles
-from ..text import storable
+from ..texts.text import storable
 
 if TYPE_CHECKING:
     from .delivery import Delivery

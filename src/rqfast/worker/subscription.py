@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple, Self, TypedDict
 
-from .. import validation
+from ..arguments import validation
+from ..arguments.group_filter import GroupFilter
 from ..errors import ConfigError
-from ..group_filter import GroupFilter
 from ..inbox.table import Address, Inbox, as_address, check_dead_letter
 from ..messages import Duration
 from ..old_forms import OldSubscription

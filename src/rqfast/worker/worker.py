@@ -11,17 +11,17 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import timedelta, tzinfo
 from typing import Any, Self, TypeVar, Unpack
 
-from .. import validation
-from ..database_url import parse_database_url
+from ..arguments import validation
+from ..arguments.database_url import parse_database_url
+from ..arguments.options import default_worker_id, reject_unknown_options
+from ..arguments.schedules import Rule
+from ..encoding.process_bound import ProcessBound
 from ..errors import ConfigError, InvalidMessage, RqfastError
 from ..hooks import Event, Hooks, call_hooks, validate_hooks
 from ..messages import Duration, Header
 from ..old_forms import OldWorker, is_real
-from ..options import default_worker_id, reject_unknown_options
-from ..process_bound import ProcessBound
-from ..redaction import redact_options, redact_url
-from ..schedules import Rule
 from ..sql.names import check_queue, queue_of
+from ..texts.redaction import redact_options, redact_url
 from ..transport.aio import AsyncTransport, PendingConnection
 from ..transport.connect import TRANSPORT_OPTIONS, connect_async
 from ..transport.types import WorkerOptions

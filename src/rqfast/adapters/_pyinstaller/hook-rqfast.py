@@ -9,7 +9,8 @@ datas: list[tuple[str, str]] = data_files()
 hiddenimports: list[str] = [
     # The imports of the core.
     "array", "binascii", "bisect", "copy", "dataclasses", "enum", "json", "orjson",
-    "rqfast.errors", "rqfast.extras", "rqfast.json_forms", "rqfast.model_json", "rqfast.object_fields",
+    "rqfast.errors", "rqfast.texts.extras",
+    "rqfast.encoding.json_forms", "rqfast.encoding.model_json", "rqfast.encoding.object_fields",
     # Pickles of the first release name this module.
     "rqfast.model",
     *modules_of("tables"),

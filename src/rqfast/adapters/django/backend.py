@@ -23,14 +23,14 @@ from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 
-from ... import validation
 from ..._core import unpack_event
-from ...database_url import URL_VARIABLE, parse_database_url, sqlite_path
+from ...arguments import validation
+from ...arguments.database_url import URL_VARIABLE, parse_database_url, sqlite_path
 from ...errors import InvalidMessage
 from ...messages import NOT_TRIED_AGAIN, FoundMessage
-from ...redaction import redact_options, redact_url
 from ...sql.names import queue_of, table_names
 from ...sql.task_results import RESULT, RESULTS_TABLE_EXISTS, waiting_task
+from ...texts.redaction import redact_options, redact_url
 from ...transport.connect import connect
 from ...transport.sync import Transport
 from ...transport.user_sql import Database

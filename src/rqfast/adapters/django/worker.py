@@ -20,7 +20,7 @@ from django.utils.json import normalize_json
 
 from ...errors import ConfigError
 from ...sql.task_results import RESULTS_TABLE, save_result
-from ...text import describe_exception
+from ...texts.text import describe_exception
 from ...transport.user_sql import Database
 from ...worker.context import Context
 from ...worker.outcomes import Ack, Dead, Outcome, Retry, RetryAfter

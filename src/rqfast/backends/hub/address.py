@@ -9,8 +9,8 @@ import struct
 import sys
 from pathlib import Path
 
+from ...arguments.options import TransportOptions
 from ...errors import ConfigError
-from ...options import TransportOptions
 
 log: logging.Logger = logging.getLogger("rqfast")
 

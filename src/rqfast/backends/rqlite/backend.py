@@ -9,8 +9,8 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Any, TypeVar
 
 from ..._core import Batch, Publish, Reply, ReplySummary, Request, StatementTexts, encode_program, merge
+from ...arguments.options import TransportOptions
 from ...errors import InvalidMessage, OutcomeUnknown, TransactionRefused, Unavailable
-from ...options import TransportOptions
 from ...sql import Statements
 from ...sql.user_statements import to_rqlite
 from ..base import Backend, ClaimFilter, Query, Rows, WorkFound

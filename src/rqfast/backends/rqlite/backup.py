@@ -14,7 +14,7 @@ import aiohttp
 
 from ...errors import ConfigError, OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
 from ...sql import Statements
-from ...text import describe_exception
+from ...texts.text import describe_exception
 from ..schema_admin import AdminConnection
 from ..sqlite.backup import MAGIC, SQL, Progress, opened
 from ..sqlite.backup_check import Unchecked

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 import orjson
 
 from ..._core import Batch, Program, Request, StatementTexts, encode_program, merge, shortest_program
+from ...arguments.options import default_worker_id
 from ...errors import SchemaError
-from ...options import default_worker_id
 from ...sql import Statements
 from ..clock import QueueClock
 from .copies import MAX_WAIT

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, TypeVar
 
 import orjson
 
+from ...arguments.options import TransportOptions
 from ...errors import SchemaError, StatementError
-from ...options import TransportOptions
 from ...sql import Statements, harel, migrations
 from ...sql.paused_subscriptions import PAUSES
 from ..base import Rows

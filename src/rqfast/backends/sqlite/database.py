@@ -21,6 +21,7 @@ from typing import Any
 import orjson
 
 from ..._core import Batch, Program, Reply, ReplySummary, Request, SingleProgram, StatementTexts, merge
+from ...arguments.options import TransportOptions, default_worker_id
 from ...errors import (
     Closed,
     ConfigError,
@@ -34,7 +35,6 @@ from ...errors import (
     Unavailable,
     Undecided,
 )
-from ...options import TransportOptions, default_worker_id
 from ...sql import Statements
 from ..base import Query
 from ..clock import QueueClock

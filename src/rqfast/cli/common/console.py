@@ -17,8 +17,8 @@ from rich.table import Table
 from rich.text import Text
 
 from ..._core import dump_json
-from ...database_url import RQLITE_SCHEMES
-from ...text import escape_control_characters
+from ...arguments.database_url import RQLITE_SCHEMES
+from ...texts.text import escape_control_characters
 from .direction import for_people, has_right_to_left
 from .options import DefaultLimit
 

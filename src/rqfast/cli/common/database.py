@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any
 
 from ... import old_forms
+from ...arguments.database_url import URL_VARIABLE, DatabaseUrl, parse_database_url, sqlite_path
 from ...backends.schema_admin import read_schema
-from ...database_url import URL_VARIABLE, DatabaseUrl, parse_database_url, sqlite_path
 from ...errors import ConfigError, QueueMissing, RqfastError
-from ...redaction import redact_url
-from ...text import describe_queue
+from ...texts.redaction import redact_url
+from ...texts.text import describe_queue
 from ...transport.connect import connect
 from ...transport.sync import Transport
 

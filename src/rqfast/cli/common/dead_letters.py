@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ...error_kinds import headline
-from ...text import brief, count
+from ...texts.text import brief, count
+from ...transport.operating.error_kinds import headline
 from .console import Column
 
 COLUMNS = (

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Any, TextIO, cast
 
-from ...text import RIGHT_TO_LEFT
+from ...texts.text import RIGHT_TO_LEFT
 
 MARK = "\N{LEFT-TO-RIGHT MARK}"
 _LETTER = re.compile(RIGHT_TO_LEFT)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ...messages import GroupInfo
-from ...text import age, brief
+from ...texts.text import age, brief
 from .console import Column
 
 COLUMNS = (

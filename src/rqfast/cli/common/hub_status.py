@@ -7,7 +7,7 @@ import os
 from ...backends.hub.address import HUB_VARIABLE, hub_path
 from ...backends.hub.client import read_status
 from ...errors import ConfigError
-from ...text import count
+from ...texts.text import count
 
 
 def hub_state() -> str:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, TypeAlias
 import typer
 
 from ...errors import ConfigError
-from ...extras import how_to_install
+from ...texts.extras import how_to_install
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry

@@ -7,8 +7,8 @@ from typing import Annotated, Any, TypeAlias
 import typer
 
 from ... import old_forms
-from ...database_url import QUEUE_VARIABLE, URL_VARIABLE
-from ...units import parse_duration
+from ...arguments.database_url import QUEUE_VARIABLE, URL_VARIABLE
+from ...texts.units import parse_duration
 
 Url: TypeAlias = Annotated[
     str | None,

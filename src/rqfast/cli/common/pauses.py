@@ -7,9 +7,9 @@ from difflib import get_close_matches
 from typing import Any
 
 from ...messages import GroupInfo
-from ...text import describe_queue, escape_control_characters
-from ...transport.operator_api import OperatorApi
-from ...transport.subscriptions import KnownSubscription, read_subscriptions, set_paused
+from ...texts.text import describe_queue, escape_control_characters
+from ...transport.operating.operator_api import OperatorApi
+from ...transport.operating.subscriptions import KnownSubscription, read_subscriptions, set_paused
 from ...transport.sync import Transport
 from .console import print_result
 from .database import name_of, open_queue

@@ -11,8 +11,8 @@ from typing import Any
 from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn, TimeRemainingColumn
 
 from ...errors import RqfastError
-from ...text import count, rate
-from ...transport.operator_api import OperatorApi
+from ...texts.text import count, rate
+from ...transport.operating.operator_api import OperatorApi
 from ...transport.sync import Transport
 from .console import make_console, print_error, printable
 

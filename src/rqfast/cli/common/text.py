@@ -9,7 +9,7 @@ from collections.abc import Callable
 import typer
 
 from ...errors import RqfastError
-from ...text import count, describe_queue, escape_control_characters
+from ...texts.text import count, describe_queue, escape_control_characters
 from .console import make_console, print_text
 from .direction import has_right_to_left
 from .exit_codes import FAILED, InvalidUsage

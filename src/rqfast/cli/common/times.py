@@ -6,7 +6,7 @@ import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
-from ...units import parse_duration
+from ...texts.units import parse_duration
 from .exit_codes import InvalidUsage
 
 FORMS = "such as '2027-01-31 14:05', which is UTC, or 2027-01-31T15:05+01:00"

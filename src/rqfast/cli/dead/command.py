@@ -9,10 +9,10 @@ from typing import Annotated, Any, TypeAlias
 
 import typer
 
-from ...error_kinds import ErrorKind, group_by_error, kind_of
 from ...messages import DeadLetter
-from ...text import count, describe_queue, timestamp
-from ...transport.operator_api import OperatorApi
+from ...texts.text import count, describe_queue, timestamp
+from ...transport.operating.error_kinds import ErrorKind, group_by_error, kind_of
+from ...transport.operating.operator_api import OperatorApi
 from ...transport.sync import Transport
 from ..common.console import Column, json_line, print_error, print_facts, print_list, print_result, print_text
 from ..common.database import name_of, open_queue

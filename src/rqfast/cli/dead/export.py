@@ -10,7 +10,7 @@ from typing import Any
 
 from ..._core import load_json
 from ...messages import DeadLetter
-from ...text import count
+from ...texts.text import count
 from ..common.console import print_error
 from ..common.exit_codes import CommandError
 

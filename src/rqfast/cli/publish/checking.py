@@ -7,7 +7,7 @@ from typing import Any
 
 from ...errors import InvalidMessage
 from ...messages import PublishItem
-from ...text import count
+from ...texts.text import count
 from ...transport.sync import Transport
 from ..common.console import print_result
 from ..common.exit_codes import CommandError

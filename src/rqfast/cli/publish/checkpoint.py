@@ -16,7 +16,7 @@ from typing import IO, Any, Self
 import orjson
 
 from ...errors import ConfigError
-from ...text import count
+from ...texts.text import count
 from ..common.console import print_error
 from .earlier_lines import EarlierLines, joined
 from .position import Position

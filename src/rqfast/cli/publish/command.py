@@ -12,9 +12,9 @@ import typer
 
 from ..._core import load_json
 from ...messages import Header, Message
+from ...texts.units import parse_rate
 from ...transport.connect import connect
 from ...transport.sync import Transport
-from ...units import parse_rate
 from ..common.console import print_result
 from ..common.database import IN_MEMORY, describe_target, open_queue
 from ..common.exit_codes import CommandError, InvalidUsage

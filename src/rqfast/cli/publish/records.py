@@ -11,12 +11,12 @@ from itertools import chain, islice
 from typing import Any
 
 from ..._core import RowStream
+from ...arguments.validation import MAX_PAGE
 from ...errors import InvalidMessage, OutcomeUnknown, PublishIncomplete, Unavailable
 from ...messages import Message, PublishItem
-from ...text import count
-from ...text import rate as per_second
+from ...texts.text import count
+from ...texts.text import rate as per_second
 from ...transport.sync import Transport
-from ...validation import MAX_PAGE
 from ..common.console import json_line, print_error, print_text
 from ..common.exit_codes import INTERRUPTED, CommandError, code_of
 from ..common.progress import Bar

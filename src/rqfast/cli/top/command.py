@@ -13,7 +13,7 @@ import typer
 from rich.live import Live
 
 from ...errors import Unavailable
-from ...text import describe_queue, escape_control_characters
+from ...texts.text import describe_queue, escape_control_characters
 from ...transport.sync import Transport
 from ...verify.cluster import CALL_TIMEOUT
 from ..common.console import json_line, make_console, print_error, redact_url

@@ -12,7 +12,7 @@ from typing import Any
 
 from ...errors import RqfastError, Unavailable
 from ...messages import GroupInfo, Stats
-from ...transport.subscriptions import read_subscriptions
+from ...transport.operating.subscriptions import read_subscriptions
 from ...transport.sync import Transport
 from ...verify.cluster import ClusterState, read_cluster
 from ...verify.report import NodeState

@@ -8,9 +8,9 @@ from typing import Any, TypeAlias
 from rich.console import Group, RenderableType
 from rich.rule import Rule
 
-from ...error_kinds import headline
 from ...messages import GroupInfo
-from ...text import brief, escape_control_characters
+from ...texts.text import brief, escape_control_characters
+from ...transport.operating.error_kinds import headline
 from ...transport.sync import Transport
 from ..common.console import facts_table, make_table, row_of
 from ..common.dead_letters import COLUMNS

@@ -14,7 +14,7 @@ from rich.text import Text
 
 from ...messages import GroupInfo, Stats
 from ...old_forms import current_state
-from ...text import MINUTE, age, amount, escape_control_characters
+from ...texts.text import MINUTE, age, amount, escape_control_characters
 from ...verify.report import NodeState
 from ..common.console import Column, ellipsize_middle, make_table, row_of
 from ..common.group_table import COLUMNS

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 import typer
 
 from ... import old_forms
+from ...arguments.database_url import QUEUE_VARIABLE, URL_VARIABLE, parse_database_url
 from ...backends.hub.address import HUB_VARIABLE
-from ...database_url import QUEUE_VARIABLE, URL_VARIABLE, parse_database_url
 from ...errors import ConfigError, QueueMissing
-from ...text import describe_exception
+from ...texts.text import describe_exception
 from ...transport.connect import connect
 from ...transport.user_sql import Database
 from ...worker.outcomes import Counts

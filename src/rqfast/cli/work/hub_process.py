@@ -11,8 +11,8 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 
+from ...arguments.database_url import URL_VARIABLE
 from ...backends.hub.address import HUB_VARIABLE
-from ...database_url import URL_VARIABLE
 from ..common.log import Level
 from ..common.supervised import Child
 

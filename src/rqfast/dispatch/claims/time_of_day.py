@@ -12,10 +12,10 @@ import time
 from typing import Any
 
 from ..._core import AdminOperation
+from ...arguments.schedules import Rule
 from ...backends.base import Query, Rows
 from ...backends.clock import QueueClock
 from ...errors import RqfastError
-from ...schedules import Rule
 from ...sql import Statements
 
 log: logging.Logger = logging.getLogger("rqfast")

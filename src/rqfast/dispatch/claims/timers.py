@@ -14,10 +14,10 @@ import time
 from typing import Any
 
 from ..._core import AdminOperation
+from ...arguments.schedules import MAX_LATE, Rule
 from ...backends.base import Backend, Query, Rows
 from ...backends.clock import QueueClock
 from ...errors import Closed, RqfastError
-from ...schedules import MAX_LATE, Rule
 from ...sql import Statements
 from .calls import Calls
 from .jobs import Job, run_job_async

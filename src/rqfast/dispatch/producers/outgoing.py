@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeAlias
 
 from ..._core import Batch, Batcher, DeferredResult, Failures, Operation, Publish, Stream, Streams, calls_made
+from ...arguments.options import TransportOptions
 from ...errors import Closed, Locked, OutcomeUnknown, RqfastError, Unavailable
-from ...options import TransportOptions
-from ...text import count
+from ...texts.text import count
 
 # The bytes that wait in the background, and those of each `publish_many`.
 MAX_BUFFER = 16 << 20

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from ..._core import Bookmark, RowStream, Transaction
 from ...backends.base import Query
 from ...errors import InvalidMessage, PublishIncomplete, RqfastError
-from ...text import count
+from ...texts.text import count
 from .outgoing import Outgoing, Steps, Wait, WaitUntil
 from .publish_soon_async import TaskOutgoing
 

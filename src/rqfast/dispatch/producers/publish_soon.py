@@ -15,9 +15,9 @@ from copy import copy
 from typing import Any
 
 from ..._core import DeferredResult, Operation, Publish, Stream
+from ...arguments.options import TransportOptions
 from ...backends.locks import Sleepers, release_held
 from ...errors import LeaseLost, OutcomeUnknown
-from ...options import TransportOptions
 from .child_exit import finish_before_exit
 from .outgoing import Outgoing, WaitUntil
 from .waiters import Links

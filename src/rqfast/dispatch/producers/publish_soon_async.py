@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from ..._core import Operation, Publish, Stream
+from ...arguments.options import TransportOptions
 from ...call_future import CallFuture
 from ...errors import Closed, LeaseLost, RqfastError
-from ...options import TransportOptions
 from .outgoing import Outgoing, Steps, Wait, WaitUntil
 from .waiters import Links
 

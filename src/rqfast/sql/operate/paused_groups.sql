@@ -1,7 +1,7 @@
 -- The groups that only paused subscriptions serve. Reads show them like groups that are paused themselves.
 --
--- No table marks them, because workers obey these pauses, and claims do not. transport/paused_groups.py computes them
--- from the reports, and describes the JSON in :pauses. Without such groups, :pauses is NULL.
+-- No table marks them, because workers obey these pauses, and claims do not. transport/operating/paused_groups.py
+-- computes them from the reports, and describes the JSON in :pauses. Without such groups, :pauses is NULL.
 --
 -- parameters: now, pauses
 

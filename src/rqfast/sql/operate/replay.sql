@@ -1,5 +1,5 @@
--- Returning handled messages from the history to the queue (transport/replay.py). A read finds the messages of each
--- step, so searching a large history holds up no claim. The step then moves them as a redrive does.
+-- Returning handled messages from the history to the queue (transport/operating/replay.py). A read finds the messages
+-- of each step, so searching a large history holds up no claim. The step then moves them as a redrive does.
 --
 -- parameters: lane, call, seqs, lowest_seq, highest_seq
 

@@ -9,7 +9,7 @@ from contextvars import copy_context
 from functools import partial
 from typing import Any
 
-from ...text import describe_for_log
+from ...texts.text import describe_for_log
 from ..context import Context
 from ..delivery import Delivery
 from ..outcomes import Ack, Outcome

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 
-from ...text import handler_exc_info
+from ...texts.text import handler_exc_info
 from ..delivery import Delivery
 from ..outcomes import Outcome, Retry
 from ..settle.failures import FailurePolicy, retry_for

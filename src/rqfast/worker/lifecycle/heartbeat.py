@@ -12,8 +12,8 @@ from typing import Any
 import orjson
 
 from ...errors import RqfastError
-from ...transport.admin import OVERDUE
 from ...transport.aio import AsyncTransport
+from ...transport.operating.admin import OVERDUE
 from ..subscription import Subscription
 
 log: logging.Logger = logging.getLogger("rqfast.worker")

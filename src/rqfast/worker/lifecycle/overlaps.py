@@ -6,7 +6,7 @@ import logging
 from collections.abc import Sequence
 from itertools import product
 
-from ...transport.subscriptions import KnownSubscription, Selection
+from ...transport.operating.subscriptions import KnownSubscription, Selection
 from ..consumer import Consumer
 from ..subscription import Subscription
 from .schedules import Schedule

@@ -11,7 +11,7 @@ from ...backends.base import Query
 from ...errors import RqfastError
 from ...sql.paused_subscriptions import PAUSED, PAUSES_TABLE_EXISTS, change_pause
 from ...transport.aio import AsyncTransport
-from ...transport.subscriptions import KnownSubscription, known_subscriptions
+from ...transport.operating.subscriptions import KnownSubscription, known_subscriptions
 from ...transport.user_sql import Database
 from ..consumer import Consumer
 

@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from ...arguments.schedules import MAX_LATE, Rule
 from ...errors import RqfastError
-from ...schedules import MAX_LATE, Rule
 from ...transport.aio import AsyncTransport
 from ..payloads.type_hints import signature
 

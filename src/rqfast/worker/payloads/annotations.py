@@ -6,7 +6,7 @@ import dataclasses
 import typing
 from typing import Any
 
-from ...json_forms import is_kind
+from ...encoding.json_forms import is_kind
 from .type_hints import field_hint, own_annotations
 
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")

@@ -17,8 +17,8 @@ from typing import Any, TypeAlias
 from uuid import UUID
 
 from ..._core import dump_json, load_json
+from ...encoding.json_forms import is_kind
 from ...errors import ConfigError
-from ...json_forms import is_kind
 from .annotations import aliased, class_of, field_hints, is_named_tuple, is_struct, is_typed_dict, unwrapped
 from .pydantic_payloads import is_pydantic, pydantic_decoder
 from .text_values import Converter, WrongValue, checked, text_converter

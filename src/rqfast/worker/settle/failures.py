@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
+from ...encoding.json_forms import ORJSON_NO_MEMORY
 from ...errors import ZstdMissing
-from ...json_forms import ORJSON_NO_MEMORY
 from ...messages import NOT_TRIED_AGAIN
-from ...text import describe_exception, describe_for_log, handler_exc_info
+from ...texts.text import describe_exception, describe_for_log, handler_exc_info
 from ..backoff import default_delay
 from ..context import Context
 from ..delivery import Delivery

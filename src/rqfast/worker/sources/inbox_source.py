@@ -27,7 +27,7 @@ from ...inbox.statements import DEAD, DONE, EXTEND, PARK, RETRY_LATER, UNCLAIM, 
 from ...inbox.statistics import CHECK_INTERVAL, statistics_cleanup
 from ...inbox.table import Address, Inbox, as_address
 from ...messages import PublishItem
-from ...text import escape_control_characters
+from ...texts.text import escape_control_characters
 from ...transport.aio import AsyncTransport
 from ..delivery import Past
 from .inbox_crashes import RowCrashes

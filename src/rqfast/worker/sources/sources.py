@@ -11,11 +11,11 @@ from typing import Any, Protocol
 import orjson
 
 from ..._core import Claim, ClaimFuture, Lease
+from ...arguments.group_filter import GroupFilter, prefix_upper_bound
 from ...backends.base import Query
 from ...errors import RqfastError, SchemaError, StatementError
-from ...group_filter import GroupFilter, prefix_upper_bound
 from ...messages import Message, PublishItem, Step
-from ...text import describe_traceback
+from ...texts.text import describe_traceback
 from ...transport.aio import AsyncTransport
 from ...transport.worker_api import WorkerApi
 from ..delivery import SUSPECT_CRASHES, Past

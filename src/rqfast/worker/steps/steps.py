@@ -15,7 +15,7 @@ from typing import Any
 
 from ..._core import check_id
 from ...errors import RqfastError
-from ...text import describe_for_log
+from ...texts.text import describe_for_log
 from ..call.threads import current_task, run_on_loop
 from ..delivery import Delivery
 from ..outcomes import HandlerAsleep, Sleep

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 
-from ....text import listed
+from ....texts.text import listed
 from .records import WRONG_ENCODING, InvalidRecord, spellings
 
 DELIMITERS = ",;\t|"

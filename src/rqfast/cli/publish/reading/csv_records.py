@@ -13,7 +13,7 @@ from typing import Any
 import orjson
 
 from ....errors import RqfastError
-from ....text import count
+from ....texts.text import count
 from ...common.console import print_error
 from .csv_header import MAX_LINES, MAX_SIZE, Header, HeaderSearch, names_of, repeated_names
 from .records import (

@@ -15,8 +15,8 @@ from ....errors import InvalidMessage
 from ....messages import Message, PublishItem
 from ....tables.ids import id_text
 from ....tables.paths import ABSENT, FieldReader, MissingKeys, find, last_parent
-from ....text import listed
-from ....units import parse_duration
+from ....texts.text import listed
+from ....texts.units import parse_duration
 from ...common.console import print_error
 from .json_records import WRAPPED
 from .reader import Reader

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from ....arguments.validation import MAX_EVENT
 from ....errors import RqfastError
 from ....tables.paths import ABSENT
-from ....validation import MAX_EVENT
 
 # A whole message also has a group, headers and other options.
 MAX_RECORD = MAX_EVENT + (128 << 10)

@@ -11,15 +11,15 @@ from itertools import count
 from typing import IO, Any
 
 from ...._core import row_json
+from ....encoding.json_forms import field_with, plain_row
 from ....errors import ConfigError
-from ....extras import how_to_install
-from ....json_forms import field_with, plain_row
 from ....tables.cutting import LargeRow, Pieces
 from ....tables.paths import ABSENT, last_parent
 from ....tables.pieces import BytesAs as BytesAs
 from ....tables.pieces import InvalidUtf8, Piece
 from ....tables.versions import check_version
-from ....text import listed
+from ....texts.extras import how_to_install
+from ....texts.text import listed
 from .records import Chunk, Record, SpelledFields
 from .source import CorruptInput, Source
 

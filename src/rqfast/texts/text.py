@@ -15,7 +15,7 @@ MINUTE, HOUR, DAY = 60, 3600, 86400
 RIGHT_TO_LEFT = r"[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U0001e800-\U0001efff]"
 
 # The package whose frames are removed from a handler's traceback.
-WORKER_PACKAGE = __name__.rpartition(".")[0] + "."
+WORKER_PACKAGE = __name__.partition(".")[0] + "."
 
 
 def describe_exception(error: BaseException) -> str:

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
-from .errors import ConfigError
-from .redaction import RedactedStr, hidden_auth
+from ..errors import ConfigError
+from ..texts.redaction import RedactedStr, hidden_auth
 
 URL_VARIABLE = "RQFAST_URL"
 QUEUE_VARIABLE = "RQFAST_QUEUE"

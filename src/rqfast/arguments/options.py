@@ -9,10 +9,10 @@ from dataclasses import InitVar, dataclass
 from functools import cache
 from typing import Any
 
+from .._core import load_json, load_zstd
+from ..errors import ConfigError
+from ..sql.names import queue_of
 from . import validation
-from ._core import load_json, load_zstd
-from .errors import ConfigError
-from .sql.names import queue_of
 
 LOST_LEASE_POLICIES = ("raise", "warn")
 DEDUP_SCOPES = ("queue", "group")

@@ -10,8 +10,8 @@ from functools import lru_cache
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
-from .messages import DeadLetter
-from .text import escape_control_characters
+from ...messages import DeadLetter
+from ...texts.text import escape_control_characters
 
 # A kind must fit into a link and a form. A longer one ends with a checksum of its whole text.
 MAX_KIND = 300

@@ -9,13 +9,15 @@ from typing import Any, TypeVar
 
 import orjson
 
-from .. import old_forms, validation
-from .._core import FIELDS, AdminOperation, Publish, check_id, load_json, unpack_event, worker_of_token
-from ..backends.base import Query, QueueInfo, Rows
-from ..dispatch.claims.jobs import Job
-from ..errors import InvalidMessage, ZstdMissing
-from ..group_filter import Prefixes, name_range, prefix_upper_bound, warn_of_star
-from ..messages import (
+from ... import old_forms
+from ..._core import FIELDS, AdminOperation, Publish, check_id, load_json, unpack_event, worker_of_token
+from ...arguments import validation
+from ...arguments.group_filter import Prefixes, name_range, prefix_upper_bound, warn_of_star
+from ...arguments.schedules import Rule, run_now
+from ...backends.base import Query, QueueInfo, Rows
+from ...dispatch.claims.jobs import Job
+from ...errors import InvalidMessage, ZstdMissing
+from ...messages import (
     DeadLetter,
     FoundMessage,
     GroupInfo,
@@ -27,7 +29,6 @@ from ..messages import (
     StoredMessage,
     WorkerInfo,
 )
-from ..schedules import Rule, run_now
 from .paused_groups import PausedGroups, PauseReader
 
 R = TypeVar("R")

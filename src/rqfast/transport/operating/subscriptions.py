@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import orjson
 
-from .._core import Transaction, check_id
-from ..backends.base import Rows
-from ..group_filter import GroupFilter
-from ..messages import GroupInfo
-from ..sql.paused_subscriptions import change_pause
+from ..._core import Transaction, check_id
+from ...arguments.group_filter import GroupFilter
+from ...backends.base import Rows
+from ...messages import GroupInfo
+from ...sql.paused_subscriptions import change_pause
 
 if TYPE_CHECKING:
-    from .sync import Transport
+    from ..sync import Transport
 
 _LITERAL = r"""(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")"""
 # An item of `WorkerInfo.serves`. Workers of all releases report the name of a subscription only there.

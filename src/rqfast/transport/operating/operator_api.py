@@ -9,14 +9,14 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from .._core import check_id
-from ..backends.base import Rows
-from ..error_kinds import Summary, kind_of
-from ..group_filter import name_range, prefix_upper_bound
-from ..messages import DeadLetter, FoundMessage, GroupInfo
+from ..._core import check_id
+from ...arguments.group_filter import name_range, prefix_upper_bound
+from ...backends.base import Rows
+from ...messages import DeadLetter, FoundMessage, GroupInfo
+from ..sync import Transport
 from .admin import NEWEST, json_list
+from .error_kinds import Summary, kind_of
 from .paused_groups import PRIORITIES, PausedGroups
-from .sync import Transport
 
 # How many summaries are read at a time, or how many groups are counted.
 PAGE = 2000

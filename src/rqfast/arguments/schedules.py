@@ -11,9 +11,9 @@ from zoneinfo import ZoneInfo, available_timezones
 
 import orjson
 
+from ..errors import ConfigError, InvalidMessage
+from ..texts.extras import how_to_install
 from . import validation
-from .errors import ConfigError, InvalidMessage
-from .extras import how_to_install
 
 CATCH_UP = ("last", "none", "all")
 # With catch_up="none", a run that is later than this counts as missed, in seconds.

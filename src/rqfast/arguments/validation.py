@@ -10,8 +10,8 @@ from typing import Any
 
 import orjson
 
-from . import _core
-from .errors import ConfigError, InvalidMessage
+from .. import _core
+from ..errors import ConfigError, InvalidMessage
 
 INT64 = 1 << 63
 MAX_HEADERS = 64 * 1024

@@ -10,8 +10,8 @@ from typing import Any
 
 import orjson
 
-from ._core import check_id
-from .errors import ConfigError
+from .._core import check_id
+from ..errors import ConfigError
 from .validation import option_name
 
 log = logging.getLogger("rqfast")

@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from ..sync import Transport
 from .subscriptions import KnownSubscription, Selection, read_subscriptions
-from .sync import Transport
 
 
 @dataclass(frozen=True, slots=True)

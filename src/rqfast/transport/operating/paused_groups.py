@@ -12,12 +12,12 @@ from typing import Any, NamedTuple, TypeVar
 
 import orjson
 
-from ..backends.base import Query, QueueInfo, Rows
-from ..dispatch.claims.jobs import Job
-from ..errors import RqfastError
-from ..group_filter import GroupFilter, prefix_upper_bound
-from ..messages import FoundMessage
-from ..sql.paused_subscriptions import PAUSED, PAUSES
+from ...arguments.group_filter import GroupFilter, prefix_upper_bound
+from ...backends.base import Query, QueueInfo, Rows
+from ...dispatch.claims.jobs import Job
+from ...errors import RqfastError
+from ...messages import FoundMessage
+from ...sql.paused_subscriptions import PAUSED, PAUSES
 from .subscriptions import KnownSubscription, known_subscriptions
 
 R = TypeVar("R")

@@ -11,12 +11,12 @@ from itertools import accumulate
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from .._core import AdminOperation, error_after_steps
-from ..backends.base import Query, Rows
-from ..dispatch.claims.time_of_day import TOLERANCE
-from ..errors import ConfigError, InvalidMessage, RqfastError
-from ..group_filter import GroupFilter
-from ..text import count, timestamp
+from ..._core import AdminOperation, error_after_steps
+from ...arguments.group_filter import GroupFilter
+from ...backends.base import Query, Rows
+from ...dispatch.claims.time_of_day import TOLERANCE
+from ...errors import ConfigError, InvalidMessage, RqfastError
+from ...texts.text import count, timestamp
 from .admin import AdminFactory, json_list
 
 log: logging.Logger = logging.getLogger("rqfast")

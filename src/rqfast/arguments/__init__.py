@@ -1,0 +1,1 @@
+"""Checks and parses what callers pass: options, URLs, group filters and schedules."""

@@ -1,0 +1,1 @@
+"""Texts for people: errors, log lines, units, and URLs without their passwords."""

@@ -1,0 +1,1 @@
+"""The calls and reads of operators: pause, purge, replay, backlogs and dead letters."""
