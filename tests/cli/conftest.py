@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from rqfast.arguments.database_url import parse_database_url
-from rqfast.backends.schema_admin import drop_queue
+from rqfast.maintenance.schema_admin import drop_queue
 from rqfast.transport.operating.subscriptions import paused_names, set_paused
 from tests.cli.place import Place
 

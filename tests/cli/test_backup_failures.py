@@ -152,7 +152,7 @@ def test_a_backup_leaves_the_folder_of_a_running_backup_alone() -> None:
 
 @pytest.mark.cluster("one node")
 def test_each_error_of_a_download_is_retried_or_explained(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rqfast.backends.rqlite.backup.RETRY_DELAY", 0.01)
+    monkeypatch.setattr("rqfast.maintenance.cluster_backup.RETRY_DELAY", 0.01)
     with behind_proxy() as proxy:
         publish(proxy.url, "private " * 10_000)
         # After status 200, rqlite can only append its error to what it has sent.

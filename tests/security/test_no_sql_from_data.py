@@ -41,13 +41,13 @@ COMPOSED: dict[str, set[str]] = {
     "backends/sqlite/writer.py": {"synchronous", "INCREMENTAL", "MAX_LOG", "checkpoint_pages"},
     "backends/sqlite/wal.py": {"0 if is_blocked else pages"},  # an integer
     "backends/sqlite/page_cache.py": {"-IMPORT_CACHE // 1024", "self._usual"},  # integers
-    "backends/sqlite/compact.py": {"INCREMENTAL"},
+    "maintenance/compact.py": {"INCREMENTAL"},
     "backends/sqlite/shrink.py": {"pages"},  # an integer
     "backends/sqlite/space.py": {"name", "value", "before"},  # constants of its callers, and an integer
     "sql/user_statements.py": {"name"},  # the text of an error
     "testing/clock.py": {"quote(column)", "quote(inbox.table)"},
     "backends/sqlite/connection.py": {"int(milliseconds)"},
-    "backends/sqlite/backup.py": {"_page_size(db)"},  # an integer
+    "maintenance/file_backup.py": {"_page_size(db)"},  # an integer
     "soak/effects.py": {"self._name"},  # a fixed text and a number
     "sql/definitions.py": {"statements.opening['object_missing']", "needed"},  # our own SQL with quoted names
 }

@@ -19,7 +19,7 @@ LAYERS = [
     {"worker"},
     {"transport"},
     {"inbox", "verify", "hub", "tables"},
-    {"dispatch"},
+    {"dispatch", "maintenance"},
     {"backends"},
     {"arguments", "hooks"},
     {"sql", "messages", "call_future"},

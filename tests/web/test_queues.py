@@ -14,7 +14,7 @@ from starlette.testclient import TestClient
 
 import rqfast
 from rqfast.arguments.database_url import parse_database_url
-from rqfast.backends.schema_admin import drop_queue
+from rqfast.maintenance.schema_admin import drop_queue
 from rqfast.web import app
 from rqfast.web.queues import MAX_OPEN
 from tests.support.cluster import wait_until

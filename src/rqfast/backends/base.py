@@ -142,7 +142,7 @@ class Backend(Protocol):
 
     - transport classes next to `transport/sqlite.py`, and its URLs in `arguments/database_url.py` and
       `transport/connect.py`
-    - its own case where `is_rqlite` chooses the database: in `backends/schema_admin.py`, `backends/backup.py`,
+    - its own case where `is_rqlite` chooses the database: in `maintenance/schema_admin.py`, `maintenance/backup.py`,
       `cli/`, `web/connection.py` and `adapters/django/backend.py`
     - an entry in `tests/support/backends.py` and in `tests/support/selection.py`
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..backends.backup import write_backup
+from ..maintenance.backup import write_backup
 from .common.backup_file import File, Stages, backup_path, clean_up_on_sigterm, describe_unchecked
 from .common.console import print_result, redact_url
 from .common.database import resolve_database

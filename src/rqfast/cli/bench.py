@@ -13,8 +13,8 @@ import typer
 
 from .. import old_forms
 from ..arguments.database_url import DatabaseUrl
-from ..backends.schema_admin import drop_queue
 from ..errors import RqfastError
+from ..maintenance.schema_admin import drop_queue
 from ..soak.run import new_queue_name
 from ..transport.aio import AsyncTransport
 from ..transport.connect import connect_async

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ..arguments.database_url import sqlite_path
-from ..backends.sqlite.compact import compact_file
+from ..maintenance.compact import compact_file
 from .common.console import print_result, redact_url
 from .common.database import resolve_database
 from .common.exit_codes import InvalidUsage

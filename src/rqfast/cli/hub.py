@@ -13,8 +13,8 @@ from ..arguments.database_url import parse_database_url
 from ..backends.base import Backend
 from ..backends.hub.address import HUB_VARIABLE, hub_path
 from ..backends.hub.client import read_status
-from ..backends.schema_admin import read_schema
 from ..errors import RqfastError
+from ..maintenance.schema_admin import read_schema
 from ..sql.names import harel_prefix
 from ..transport.connect import make_backend
 from .common.console import json_line, print_text

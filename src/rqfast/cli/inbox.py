@@ -7,11 +7,11 @@ from typing import Annotated
 
 import typer
 
-from ..backends.schema_admin import with_read_access
 from ..errors import ConfigError, SchemaError
 from ..inbox.inspect import inspect_table
 from ..inbox.statements import RequiredIndex
 from ..inbox.table import Address, Inbox, as_address
+from ..maintenance.schema_admin import with_read_access
 from .common.console import Column, json_line, print_table, print_text
 from .common.database import resolve_database
 from .common.exit_codes import FAILED

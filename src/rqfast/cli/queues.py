@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from ..backends.schema_admin import drop_queue, read_schema
+from ..maintenance.schema_admin import drop_queue, read_schema
 from ..messages import Stats
 from ..texts.text import count, describe_queue
 from .common.console import Column, print_list, print_result

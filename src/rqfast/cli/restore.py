@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from ..backends.backup import count_tables, read_backup, restore_backup
+from ..maintenance.backup import count_tables, read_backup, restore_backup
 from ..texts.text import count
 from .common.backup_file import File, Stages, backup_path, clean_up_on_sigterm, describe_unchecked
 from .common.console import print_error, print_result, redact_url

@@ -7,7 +7,7 @@ from dataclasses import asdict
 
 import typer
 
-from ..backends.schema_admin import DatabaseSchema, check_schema, finish_migration, read_schema
+from ..maintenance.schema_admin import DatabaseSchema, check_schema, finish_migration, read_schema
 from ..sql.migrations import needs_upgrade
 from ..sql.names import is_shared
 from ..sql.objects import LEGACY_TRIGGERS

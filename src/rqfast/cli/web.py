@@ -13,8 +13,8 @@ import typer
 
 from .. import old_forms
 from ..arguments.database_url import DatabaseUrl
-from ..backends.schema_admin import read_schema
 from ..errors import ConfigError, RqfastError
+from ..maintenance.schema_admin import read_schema
 from ..sql.migrations import needs_upgrade
 from ..texts.extras import how_to_install
 from .common.console import print_text

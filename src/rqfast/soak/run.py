@@ -19,8 +19,8 @@ from itertools import islice
 from typing import Protocol
 
 from ..arguments.database_url import parse_database_url
-from ..backends.schema_admin import drop_queue
 from ..errors import RqfastError, SchemaError
+from ..maintenance.schema_admin import drop_queue
 from ..transport.connect import connect
 from .checker import CheckResult, check
 from .clients import Job, transport_options

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from ..arguments.database_url import DatabaseUrl
 from ..backends.rqlite.http import RqliteClient
-from ..backends.schema_admin import AdminConnection, with_admin_connection
 from ..errors import RqfastError
+from ..maintenance.schema_admin import AdminConnection, with_admin_connection
 from ..sql import Statements
 from .nodes import Nodes
 from .report import NodeState

@@ -12,8 +12,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
-from ..backends.schema_admin import AdminConnection, Rows
 from ..errors import SchemaError, StatementError
+from ..maintenance.schema_admin import AdminConnection, Rows
 from ..sql import Statements
 from ..sql.definitions import Definition, verify_statement
 from ..sql.objects import Version

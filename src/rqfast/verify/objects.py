@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..backends.schema_admin import AdminConnection, missing_objects, read_objects
+from ..maintenance.schema_admin import AdminConnection, missing_objects, read_objects
 from ..sql import Statements
 from ..sql.definitions import Definition, definitions
 from ..sql.migrations import missing_columns

@@ -10,8 +10,8 @@ from typing import Any
 import orjson
 
 from ..arguments.database_url import DatabaseUrl
-from ..backends.schema_admin import AdminConnection, warn_of_harel, with_admin_connection
 from ..errors import SchemaError
+from ..maintenance.schema_admin import AdminConnection, warn_of_harel, with_admin_connection
 from ..sql import Statements, migrations
 from ..sql.definitions import all_names
 from ..sql.loader import FILES

@@ -9,8 +9,8 @@ from threading import Lock
 from typing import Any, TypeVar
 
 from ..arguments.database_url import DatabaseUrl
-from ..backends.schema_admin import read_schema
 from ..errors import Closed, SchemaError
+from ..maintenance.schema_admin import read_schema
 from ..sql.migrations import needs_upgrade
 from ..texts.text import describe_queue
 from ..transport.connect import connect

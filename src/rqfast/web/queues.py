@@ -11,7 +11,7 @@ from threading import Lock
 from starlette.exceptions import HTTPException
 
 from ..arguments.database_url import DatabaseUrl
-from ..backends.schema_admin import AdminConnection, with_admin_connection
+from ..maintenance.schema_admin import AdminConnection, with_admin_connection
 from ..sql import Statements
 from ..texts.text import describe_queue
 from .connection import Connection

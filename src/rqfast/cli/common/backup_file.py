@@ -12,7 +12,7 @@ from typing import Annotated, TypeAlias
 
 import typer
 
-from ...backends.backup import Backup
+from ...maintenance.backup import Backup
 from .exit_codes import InvalidUsage
 from .progress import Bar
 

@@ -10,8 +10,8 @@ from typing import Any
 
 from ... import old_forms
 from ...arguments.database_url import URL_VARIABLE, DatabaseUrl, parse_database_url, sqlite_path
-from ...backends.schema_admin import read_schema
 from ...errors import ConfigError, QueueMissing, RqfastError
+from ...maintenance.schema_admin import read_schema
 from ...texts.redaction import redact_url
 from ...texts.text import describe_queue
 from ...transport.connect import connect

@@ -8,8 +8,8 @@ from contextlib import suppress
 from functools import partial
 
 from ... import old_forms
-from ...backends.schema_admin import AdminConnection, warn_of_harel, with_admin_connection
 from ...errors import SchemaError
+from ...maintenance.schema_admin import AdminConnection, warn_of_harel, with_admin_connection
 from ...messages import Stats
 from ...sql import Statements
 from ...sql.names import check_queue

@@ -9,7 +9,7 @@ import zlib
 from pathlib import Path
 
 from ..errors import SchemaError
-from .sqlite.backup import MAGIC, Damaged, Progress, snapshot
+from .file_backup import MAGIC, Damaged, Progress, snapshot
 
 GZIP = b"\x1f\x8b"
 CHUNK, START = 1 << 20, 100

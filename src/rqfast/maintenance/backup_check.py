@@ -7,7 +7,7 @@ import sqlite3
 from dataclasses import dataclass
 from pathlib import Path
 
-from ...sql import read_statements
+from ..sql import read_statements
 
 SQL: dict[str, str] = read_statements("backup.sql")[0]
 UNREADABLE = "malformed database schema"

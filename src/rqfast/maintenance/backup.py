@@ -14,13 +14,13 @@ from tempfile import gettempdir
 
 from ..arguments.database_url import DatabaseUrl, sqlite_path
 from ..errors import ConfigError, RqfastError
+from . import cluster_backup as clusters
+from . import file_backup as files
+from .backup_check import Unchecked
 from .backup_folder import temporary_folder
 from .backup_formats import copy_backup
-from .rqlite import backup as clusters
+from .file_backup import Progress
 from .schema_admin import with_admin_connection
-from .sqlite import backup as files
-from .sqlite.backup import Progress
-from .sqlite.backup_check import Unchecked
 
 
 @dataclass(frozen=True)

@@ -16,18 +16,18 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import orjson
 
 from ..arguments.database_url import DatabaseUrl, default_discover, parse_nodes, sqlite_path
+from ..backends.base import ReadFunction
+from ..backends.sqlite.connection import Connection
+from ..backends.sqlite.reserve import NO_LOAD, Reserve, Steps
+from ..backends.sqlite.shrink import shrink_now
 from ..errors import ConfigError, SchemaError
 from ..sql import Statements, harel, migrations
 from ..sql.definitions import Definition, all_names, definitions, is_lost_query
 from ..sql.names import check_queue, is_shared, table_names
 from ..sql.objects import CURRENT, LEGACY_TABLES, LEGACY_TRIGGERS, Version
-from .base import ReadFunction
-from .sqlite.connection import Connection
-from .sqlite.reserve import NO_LOAD, Reserve, Steps
-from .sqlite.shrink import shrink_now
 
 if TYPE_CHECKING:
-    from .rqlite.http import RqliteClient
+    from ..backends.rqlite.http import RqliteClient
 
 T = TypeVar("T")
 Rows = list[list[Any]]
@@ -195,8 +195,8 @@ def _admin_connection(where: DatabaseUrl, timeout: float = TIMEOUT) -> AbstractA
 @asynccontextmanager
 async def _on_rqlite(url: str, timeout: float) -> AsyncIterator[AdminConnection]:
     # SQLite files need neither of them, and importing aiohttp is slow.
-    from .rqlite.cluster import Cluster
-    from .rqlite.http import EXECUTE, READ_LINEARIZABLE, RqliteClient, deadline_in
+    from ..backends.rqlite.cluster import Cluster
+    from ..backends.rqlite.http import EXECUTE, READ_LINEARIZABLE, RqliteClient, deadline_in
 
     # `auth=` and `ssl=` of a transport do not reach this client. It has only the URL.
     nodes, auth = parse_nodes(url)

@@ -10,15 +10,15 @@ from contextlib import closing
 from functools import partial
 from typing import NamedTuple
 
-from ...errors import RqfastError, SchemaError, Unavailable
-from ...sql import Statements
-from ...sql.names import quote
-from .connection import Connection
-from .errors import check_writable, is_busy, is_full, translate_error
-from .reserve import FLOOR, is_low, reserve_of, spare_room
-from .shrink import MIN_FREE, connect, free_bytes, has_only_queues, shrink
-from .space import INCREMENTAL, MB, file_size, pragma, read_pages, read_volume, setting
-from .wal import empty_log
+from ..backends.sqlite.connection import Connection
+from ..backends.sqlite.errors import check_writable, is_busy, is_full, translate_error
+from ..backends.sqlite.reserve import FLOOR, is_low, reserve_of, spare_room
+from ..backends.sqlite.shrink import MIN_FREE, connect, free_bytes, has_only_queues, shrink
+from ..backends.sqlite.space import INCREMENTAL, MB, file_size, pragma, read_pages, read_volume, setting
+from ..backends.sqlite.wal import empty_log
+from ..errors import RqfastError, SchemaError, Unavailable
+from ..sql import Statements
+from ..sql.names import quote
 
 BUSY_TIMEOUT = 10.0
 # How long VACUUM may copy rows while other programs wait, in seconds. Writing them back takes about as long again,

@@ -11,11 +11,11 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TypeAlias
 
-from ...errors import RqfastError, SchemaError, Unavailable
+from ..backends.sqlite.connection_class import CONNECTION
+from ..backends.sqlite.write_lock import WriteLock
+from ..errors import RqfastError, SchemaError, Unavailable
 from .backup_check import SQL as SQL
 from .backup_check import UNREADABLE, Unchecked, find_damage, remove_object
-from .connection_class import CONNECTION
-from .write_lock import WriteLock
 
 # Takes the name of a stage, the bytes that are done, and their total if it is known.
 Progress: TypeAlias = Callable[[str, int, int | None], None]

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import aiohttp
 
-from ...errors import ConfigError, OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
-from ...sql import Statements
-from ...texts.text import describe_exception
-from ..schema_admin import AdminConnection
-from ..sqlite.backup import MAGIC, SQL, Progress, opened
-from ..sqlite.backup_check import Unchecked
-from .http import RqliteClient
+from ..backends.rqlite.http import RqliteClient
+from ..errors import ConfigError, OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
+from ..sql import Statements
+from ..texts.text import describe_exception
+from .backup_check import Unchecked
+from .file_backup import MAGIC, SQL, Progress, opened
+from .schema_admin import AdminConnection
 
 # How long a node may be silent, in seconds. It copies or replicates the whole database before it answers.
 MAX_SILENCE = 600
