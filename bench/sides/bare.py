@@ -11,7 +11,7 @@ from typing import Any
 
 import aiohttp
 
-from rqfast.backends.rqlite.http import EXECUTE
+from rqfast.backends.rqlite.http.client import EXECUTE
 
 from ..harness.servers import Server
 from .program import Lane, publish_of, texts_of

@@ -14,7 +14,7 @@ import aiohttp
 import orjson
 
 from rqfast._core import StatementTexts
-from rqfast.backends.rqlite.http import EXECUTE
+from rqfast.backends.rqlite.http.client import EXECUTE
 
 from ..harness.servers import Server
 from .bare import HEADERS

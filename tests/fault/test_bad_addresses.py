@@ -114,7 +114,7 @@ def test_a_leader_that_only_its_followers_reach(
 ) -> None:
     """Old and new clients call through a follower, and the leader again once it can be reached."""
     caplog.set_level(logging.WARNING, "rqfast")
-    monkeypatch.setattr("rqfast.backends.rqlite.leader.ADDRESS_TTL", 0.2)
+    monkeypatch.setattr("rqfast.backends.rqlite.http.leader.ADDRESS_TTL", 0.2)
     q = three_nodes_q
     q.colour = colour
     before = q.open(timeout=10)

@@ -304,7 +304,7 @@ def test_followers_move_before_their_leader(
     direct: QueueUnderTest, mortal_nodes: Cluster, crew: Crew, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No call fails meanwhile, so clients must refresh the addresses regularly, even idle ones."""
-    monkeypatch.setattr("rqfast.backends.rqlite.leader.ADDRESS_TTL", 0.2)
+    monkeypatch.setattr("rqfast.backends.rqlite.http.leader.ADDRESS_TTL", 0.2)
     direct.url = mortal_nodes.url
     idle = direct.open(timeout=30)
     crew.start(lambda: direct.open(timeout=30))

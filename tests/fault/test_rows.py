@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from rqfast._core import for_prefix
-from rqfast.backends.rqlite.replies import RETURNING
+from rqfast.backends.rqlite.http.replies import RETURNING
 from rqfast.sql import Statements
 from tests.fault.calls import EACH, GROUP, Call, empty
 from tests.fault.queues import FaultyQueue

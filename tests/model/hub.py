@@ -20,9 +20,9 @@ import orjson
 from rqfast import Lease, LeaseLost, OutcomeUnknown, Unavailable
 from rqfast._core import Batch, Claim, Reply, ReplySummary
 from rqfast.arguments.options import TransportOptions
-from rqfast.backends.rqlite import post
 from rqfast.backends.rqlite.backend import RqliteBackend
-from rqfast.backends.rqlite.replies import HttpReply
+from rqfast.backends.rqlite.http import post
+from rqfast.backends.rqlite.http.replies import HttpReply
 from rqfast.hub.connection import ClientConnection
 from rqfast.hub.server import Hub
 from rqfast.sql import Statements, migrations

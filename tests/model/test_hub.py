@@ -12,9 +12,9 @@ from rqfast import RqfastError
 from rqfast._core import Batch, Program, Reply, Request
 from rqfast.backends.hub.connection import HubConnection
 from rqfast.backends.rqlite.backend import RqliteBackend
-from rqfast.backends.rqlite.exchange import Exchange
-from rqfast.backends.rqlite.replies import SendResult
-from rqfast.backends.rqlite.retry import RequestState
+from rqfast.backends.rqlite.http.replies import SendResult
+from rqfast.backends.rqlite.requests.exchange import Exchange
+from rqfast.backends.rqlite.requests.retry import RequestState
 from rqfast.hub import merger
 from rqfast.hub.connection import ClientConnection
 from rqfast.sql import Statements

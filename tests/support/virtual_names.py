@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from rqfast.backends.rqlite import host_names
+from rqfast.backends.rqlite.http import host_names
 
 LOOKUP_SECONDS = 0.02
 

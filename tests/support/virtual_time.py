@@ -15,8 +15,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from rqfast.backends.rqlite.http import RqliteClient
-from rqfast.backends.rqlite.post import Post
+from rqfast.backends.rqlite.http.client import RqliteClient
+from rqfast.backends.rqlite.http.post import Post
 from rqfast.dispatch.claims import notify
 from tests.support.hub import HubUnderTest
 from tests.support.machine import HandlerThread, Loop, Machine

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from rqfast import connect_async
-from rqfast.backends.rqlite.post import Post
+from rqfast.backends.rqlite.http.post import Post
 from tests.support.devserver import DevDatabase, DevServer
 from tests.support.views import queue_name
 

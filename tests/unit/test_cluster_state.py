@@ -4,7 +4,7 @@ import orjson
 import pytest
 
 from rqfast.arguments.database_url import parse_url
-from rqfast.backends.rqlite.cluster import Cluster
+from rqfast.backends.rqlite.http.cluster import Cluster
 
 A, B, C = (f"http://127.0.0.1:{port}" for port in (1001, 1002, 1003))
 

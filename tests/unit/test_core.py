@@ -45,7 +45,7 @@ from rqfast._core import (
     share_deadline,
     slot_errors,
 )
-from rqfast.backends.rqlite.replies import RETURNING
+from rqfast.backends.rqlite.http.replies import RETURNING
 from rqfast.sql import Statements
 from tests.support.selection import size
 

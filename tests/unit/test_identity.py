@@ -2,7 +2,7 @@
 
 import pytest
 
-from rqfast.backends.rqlite.identity import Answer, group, majority
+from rqfast.backends.rqlite.http.identity import Answer, group, majority
 
 # The identity in the node's own copy, and the leader that it follows.
 MEMBER, NEW_MEMBER, STRAY = ("x", "n1"), ("", "n1"), ("", "n3")

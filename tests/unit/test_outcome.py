@@ -11,7 +11,7 @@ import orjson
 import pytest
 
 from rqfast import ConfigError, SchemaError, StatementError
-from rqfast.backends.rqlite.replies import (
+from rqfast.backends.rqlite.http.replies import (
     RETURNING,
     HttpReply,
     ReplyKind,

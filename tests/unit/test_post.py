@@ -5,9 +5,9 @@ from contextlib import asynccontextmanager, closing, suppress
 
 import pytest
 
-from rqfast.backends.rqlite.cluster import Cluster
-from rqfast.backends.rqlite.http import EXECUTE, RqliteClient
-from rqfast.backends.rqlite.replies import ReplyKind
+from rqfast.backends.rqlite.http.client import EXECUTE, RqliteClient
+from rqfast.backends.rqlite.http.cluster import Cluster
+from rqfast.backends.rqlite.http.replies import ReplyKind
 
 TEXT = "x" * 1_000_000
 BODY = b'{"results":[{"values":[["%b"]]}]}' % TEXT.encode()

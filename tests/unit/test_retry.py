@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from rqfast.backends.rqlite.retry import RULES, Action, Event, RequestState
+from rqfast.backends.rqlite.requests.retry import RULES, Action, Event, RequestState
 
 
 def play(events):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rqfast.backends.rqlite.link import SHARED_SECONDS, Link
+from rqfast.backends.rqlite.requests.link import SHARED_SECONDS, Link
 
 ROWS, BODY, SMALL = 5000, 300_000, 2000
 

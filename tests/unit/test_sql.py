@@ -11,7 +11,7 @@ import orjson
 import pytest
 
 from rqfast._core import STATEMENTS, for_prefix
-from rqfast.backends.rqlite.replies import RETURNING
+from rqfast.backends.rqlite.http.replies import RETURNING
 from rqfast.errors import ConfigError
 from rqfast.sql import Statements, migrations
 from rqfast.sql.names import check_queue, queue_of, quote, table_names

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import aiohttp
 
-from ..backends.rqlite.http import RqliteClient
+from ..backends.rqlite.http.client import RqliteClient
 from ..errors import ConfigError, OutcomeUnknown, RqfastError, SchemaError, StatementError, Unavailable
 from ..sql import Statements
 from ..texts.text import describe_exception

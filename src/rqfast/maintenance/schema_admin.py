@@ -27,7 +27,7 @@ from ..sql.names import check_queue, is_shared, table_names
 from ..sql.objects import CURRENT, LEGACY_TABLES, LEGACY_TRIGGERS, Version
 
 if TYPE_CHECKING:
-    from ..backends.rqlite.http import RqliteClient
+    from ..backends.rqlite.http.client import RqliteClient
 
 T = TypeVar("T")
 Rows = list[list[Any]]
@@ -195,8 +195,8 @@ def _admin_connection(where: DatabaseUrl, timeout: float = TIMEOUT) -> AbstractA
 @asynccontextmanager
 async def _on_rqlite(url: str, timeout: float) -> AsyncIterator[AdminConnection]:
     # SQLite files need neither of them, and importing aiohttp is slow.
-    from ..backends.rqlite.cluster import Cluster
-    from ..backends.rqlite.http import EXECUTE, READ_LINEARIZABLE, RqliteClient, deadline_in
+    from ..backends.rqlite.http.client import EXECUTE, READ_LINEARIZABLE, RqliteClient, deadline_in
+    from ..backends.rqlite.http.cluster import Cluster
 
     # `auth=` and `ssl=` of a transport do not reach this client. It has only the URL.
     nodes, auth = parse_nodes(url)

@@ -137,7 +137,7 @@ ANALYZE sqlite_schema
 SELECT lane, n FROM {lane} WHERE lane IN (SELECT value FROM json_each(:lanes))
 
 -- name: identity_table
--- One row for all queues. It tells this database from that of a stray node (backends/rqlite/identity.py).
+-- One row for all queues. It tells this database from that of a stray node (backends/rqlite/http/identity.py).
 CREATE TABLE IF NOT EXISTS rqfast_database(one INTEGER PRIMARY KEY CHECK(one=1), id TEXT NOT NULL)
 
 -- name: identity_add

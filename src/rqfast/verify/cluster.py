@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ..arguments.database_url import DatabaseUrl
-from ..backends.rqlite.http import RqliteClient
+from ..backends.rqlite.http.client import RqliteClient
 from ..errors import RqfastError
 from ..maintenance.schema_admin import AdminConnection, with_admin_connection
 from ..sql import Statements

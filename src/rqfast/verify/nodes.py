@@ -9,10 +9,10 @@ from typing import Any
 import aiohttp
 import orjson
 
-from ..backends.rqlite.connector import wait_for_address
-from ..backends.rqlite.http import RqliteClient
-from ..backends.rqlite.identity import FOREIGN
-from ..backends.rqlite.replies import describe_error
+from ..backends.rqlite.http.client import RqliteClient
+from ..backends.rqlite.http.connector import wait_for_address
+from ..backends.rqlite.http.identity import FOREIGN
+from ..backends.rqlite.http.replies import describe_error
 from ..errors import ConfigError, Unavailable
 from .report import NodeState
 

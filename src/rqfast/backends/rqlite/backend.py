@@ -18,18 +18,18 @@ from ..clock import QueueClock
 from ..hub.address import chosen_hub
 from ..hub.client import HubClient
 from ..upkeep import Upkeep
-from .cluster import Cluster
-from .connector import wait_for_address
-from .exchange import Exchange
-from .http import EXECUTE, READ_SNAPSHOT, READ_WEAK, RqliteClient, deadline_in
-from .lane import Lane
-from .lane_reads import read_lane_numbers
-from .link import MAX_IN_FLIGHT
-from .loan import Lender, Loan
-from .replies import ReplyKind, too_large
-from .request_size import RequestSize
+from .http.client import EXECUTE, READ_SNAPSHOT, READ_WEAK, RqliteClient, deadline_in
+from .http.cluster import Cluster
+from .http.connector import wait_for_address
+from .http.replies import ReplyKind, too_large
+from .requests.exchange import Exchange
+from .requests.lane import Lane
+from .requests.lane_reads import read_lane_numbers
+from .requests.link import MAX_IN_FLIGHT
+from .requests.loan import Lender, Loan
+from .requests.request_size import RequestSize
+from .requests.window import Window
 from .setup import QueueSetup
-from .window import Window
 
 R = TypeVar("R")
 

@@ -30,9 +30,9 @@ from ..clock import (
     needs_observation,
 )
 from ..upkeep import Upkeep
-from .concurrently import both
-from .http import EXECUTE, READ_LINEARIZABLE, READ_WEAK, RqliteClient
-from .identity import DELAY
+from .http.client import EXECUTE, READ_LINEARIZABLE, READ_WEAK, RqliteClient
+from .http.concurrently import both
+from .http.identity import DELAY
 
 R = TypeVar("R")
 

@@ -20,7 +20,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from aiohttp.connector import Connection
 from yarl import URL
 
-from ...call_future import cancel_tasks
+from ....call_future import cancel_tasks
 from .host_names import Address, HostName, host_name
 
 # Seconds that a new client gives a lookup before it uses the last answer. The name may mean another database by now,

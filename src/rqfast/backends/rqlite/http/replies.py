@@ -18,8 +18,8 @@ from typing import Any
 
 import aiohttp
 
-from ..._core import UNUSUAL, decode_reply, result_rows, slot_errors
-from ...errors import (
+from ...._core import UNUSUAL, decode_reply, result_rows, slot_errors
+from ....errors import (
     ConfigError,
     DuplicateMessage,
     MalformedReply,

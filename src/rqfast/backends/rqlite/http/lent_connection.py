@@ -16,8 +16,8 @@ from typing import Any
 
 import aiohttp
 
+from .client import REQUEST_TIMEOUT
 from .connector import CONNECT_TIMEOUT, peer_of
-from .http import REQUEST_TIMEOUT
 from .post import Endpoint, Post, check_encoding, http_reply, invalid_http
 from .replies import HttpReply
 from .send_queue import queued_bytes

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from enum import IntEnum, auto
 from typing import NamedTuple
 
-from .replies import ReplyKind, SendResult
+from ..http.replies import ReplyKind, SendResult
 
 
 class Known(IntEnum):

@@ -21,15 +21,15 @@ from typing import TYPE_CHECKING, Any
 import aiohttp
 import orjson
 
-from ...call_future import cancel_tasks
-from ...errors import SchemaError, Unavailable
-from ...sql import read_statements
+from ....call_future import cancel_tasks
+from ....errors import SchemaError, Unavailable
+from ....sql import read_statements
 from .concurrently import both
 from .connector import wait_for_address
 from .replies import ReplyKind, SendResult, classify_reply
 
 if TYPE_CHECKING:
-    from .http import RqliteClient
+    from .client import RqliteClient
 
 log: logging.Logger = logging.getLogger("rqfast")
 

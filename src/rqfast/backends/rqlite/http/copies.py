@@ -11,14 +11,14 @@ import math
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
-from ...call_future import cancel_tasks
+from ....call_future import cancel_tasks
 from .connector import ask_again
 from .leader import ASK_EVERY, ASK_EVERY_LATER, next_lookup
 from .post import Post
 from .replies import SendResult
 
 if TYPE_CHECKING:
-    from .http import RqliteClient
+    from .client import RqliteClient
 
 MAX_COPIES = 4
 # Seconds without a reply before the client looks for another leader.

@@ -13,8 +13,8 @@ from typing import Any, TypeVar
 import aiohttp
 import orjson
 
-from ...errors import ConfigError, MalformedReply, RqfastError, SchemaError, StatementError, Unavailable
-from ..base import Rows
+from ....errors import ConfigError, MalformedReply, RqfastError, SchemaError, StatementError, Unavailable
+from ...base import Rows
 from .aiohttp_check import check_aiohttp
 from .cluster import Cluster
 from .connector import CONNECT_TIMEOUT, Connector

@@ -23,18 +23,18 @@ from typing import Any
 
 import aiohttp
 
-from ..._core import Atomic, Batch, Program, Reply, encode_program
-from ...call_future import cancel_tasks
-from ...errors import MalformedReply
-from ..upkeep import Upkeep
-from .connector import KEEP_ALIVE
+from ...._core import Atomic, Batch, Program, Reply, encode_program
+from ....call_future import cancel_tasks
+from ....errors import MalformedReply
+from ...upkeep import Upkeep
+from ..http.client import EXECUTE
+from ..http.connector import KEEP_ALIVE
+from ..http.lent_connection import LentConnection, LentPost, borrow, can_lend
+from ..http.post import Endpoint
+from ..http.replies import HttpReply, ReplyKind, SendResult, classify_reply
 from .exchange import Exchange
-from .http import EXECUTE
 from .lane import Lane
-from .lent_connection import LentConnection, LentPost, borrow, can_lend
 from .link import LARGE
-from .post import Endpoint
-from .replies import HttpReply, ReplyKind, SendResult, classify_reply
 
 # A loan ends after this many seconds. The next call measures the link, and refreshes the addresses of the nodes.
 LOAN_SECONDS = 5.0

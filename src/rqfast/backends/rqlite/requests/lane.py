@@ -10,15 +10,15 @@ from dataclasses import dataclass, field
 
 import orjson
 
-from ..._core import Batch, Program, Request, StatementTexts, encode_program, merge, shortest_program
-from ...arguments.options import default_worker_id
-from ...errors import SchemaError
-from ...sql import Statements
-from ..clock import QueueClock
-from .copies import MAX_WAIT
-from .http import EXECUTE, RqliteClient
+from ...._core import Batch, Program, Request, StatementTexts, encode_program, merge, shortest_program
+from ....arguments.options import default_worker_id
+from ....errors import SchemaError
+from ....sql import Statements
+from ...clock import QueueClock
+from ..http.client import EXECUTE, RqliteClient
+from ..http.copies import MAX_WAIT
+from ..http.replies import FOLLOW
 from .lane_reads import read_lane_numbers
-from .replies import FOLLOW
 
 # The database deletes a lane's row after an idle day. Register a new one long before that.
 MAX_IDLE = 6 * 3600.0

@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING
 
 import aiohttp
 
-from ...call_future import cancel_tasks
-from ...errors import RqfastError, Unavailable
+from ....call_future import cancel_tasks
+from ....errors import RqfastError, Unavailable
 from .cluster import Named
 from .connector import CONNECT_TIMEOUT
 from .identity import FOREIGN
 from .replies import REFUSED, HttpReply, ReplyKind, describe_error, tls_error, tls_required_error
 
 if TYPE_CHECKING:
-    from .http import RqliteClient
+    from .client import RqliteClient
 
 log: logging.Logger = logging.getLogger("rqfast")
 

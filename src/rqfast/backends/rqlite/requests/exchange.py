@@ -7,8 +7,8 @@ import math
 import time
 from collections.abc import Callable
 
-from ..._core import Batch, Claim, Program, Reply, Request, StatementTexts, Transaction, merge
-from ...errors import (
+from ...._core import Batch, Claim, Program, Reply, Request, StatementTexts, Transaction, merge
+from ....errors import (
     DuplicateMessage,
     MalformedReply,
     OutcomeUnknown,
@@ -19,13 +19,13 @@ from ...errors import (
     TransactionRefused,
     Unavailable,
 )
-from ..hub.client import HubClient
-from .copies import MAX_COPIES, MAX_WAIT, SILENCE_TIMEOUT, SLOW_LINK, Copies
-from .http import BYTES_A_SECOND, EXECUTE, FIRST_PAUSE, deadline_in
+from ...hub.client import HubClient
+from ..http.client import BYTES_A_SECOND, EXECUTE, FIRST_PAUSE, deadline_in
+from ..http.copies import MAX_COPIES, MAX_WAIT, SILENCE_TIMEOUT, SLOW_LINK, Copies
+from ..http.post import Post
+from ..http.replies import FOLLOW, ReplyKind, SendResult, too_large
 from .lane import Lane
 from .lane_reads import read_reason, read_results
-from .post import Post
-from .replies import FOLLOW, ReplyKind, SendResult, too_large
 from .request_size import MIN_BODY, RequestSize
 from .retry import Action, Event, RequestState, event_of
 from .window import Flight, Window

@@ -12,7 +12,7 @@ from .copies import SILENCE_TIMEOUT, SLOW_LINK, Copies
 from .replies import ReplyKind, SendResult
 
 if TYPE_CHECKING:
-    from .http import RqliteClient
+    from .client import RqliteClient
 
 # Seconds between two copies to the same node. The time doubles with each.
 FIRST_PATIENCE, LONGEST_PATIENCE = 1.0, 16.0

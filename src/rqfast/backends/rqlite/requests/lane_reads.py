@@ -7,11 +7,11 @@ from typing import Any, TypeVar
 
 import orjson
 
-from ..._core import Batch, Program, Reply
-from ...errors import DuplicateMessage, RqfastError, TransactionRefused
-from ...sql import Statements
-from ..base import Rows
-from .http import READ_LINEARIZABLE, RqliteClient, deadline_in
+from ...._core import Batch, Program, Reply
+from ....errors import DuplicateMessage, RqfastError, TransactionRefused
+from ....sql import Statements
+from ...base import Rows
+from ..http.client import READ_LINEARIZABLE, RqliteClient, deadline_in
 
 T = TypeVar("T")
 

@@ -7,7 +7,7 @@ from operator import attrgetter
 
 import aiohttp
 
-from ...errors import ConfigError
+from ....errors import ConfigError
 
 OLDEST_TESTED, NEWEST_TESTED = "3.12.15", "3.14.5"
 

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from ...call_future import cancel_tasks
+from ....call_future import cancel_tasks
 
 A = TypeVar("A")
 B = TypeVar("B")

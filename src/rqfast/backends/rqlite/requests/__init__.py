@@ -1,0 +1,1 @@
+"""Numbers the requests of a client, so that each is applied once and in order."""
