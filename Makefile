@@ -1,7 +1,7 @@
 # `make` alone lists the targets. Requires CPython 3.11+, GNU make 3.81+ and a C compiler.
 VENV = .venv
 BIN = $(VENV)/bin
-CORE = $(wildcard src/_core.pyx src/core/*.pxi)
+CORE = $(wildcard src/_core.pyx src/core/*/*.pxi)
 META = pyproject.toml setup.py
 # Extra arguments for the program: make unit ARGS="-k claim -x"
 ARGS =

@@ -48,7 +48,7 @@ if SANITIZE:
 core = Extension(
     "rqfast._core",
     ["src/_core.pyx"],
-    depends=sorted(glob("src/core/*.pxi")),
+    depends=sorted(glob("src/core/**/*.pxi", recursive=True)),
     define_macros=macros,
     extra_compile_args=compile_args,
     extra_link_args=link_args,

@@ -16,7 +16,7 @@ SOURCES = [path for top in ("src", "tests", "bench") for path in (ROOT / top).rg
 
 @pytest.mark.parametrize("page", PAGES)
 def test_each_file_exists(page: str) -> None:
-    paths = {*SOURCES, *(path.parent for path in SOURCES)}
+    paths = {*SOURCES, *(folder for path in SOURCES for folder in path.parents)}
     names = [name for name in re.findall(r"`(\w[\w/*.]*)`", read(page)) if name.endswith((*SUFFIXES, "/"))]
     assert names
     assert [name for name in names if not any(path.match(name) for path in paths)] == []

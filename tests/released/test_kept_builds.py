@@ -19,12 +19,12 @@ def test_a_build_is_used_again_only_for_the_same_source_and_flags(tmp_path):
     def build(tree, value, flags="-O0"):
         """Return whether it has compiled a tiny core, and the value in that core."""
         folder = tmp_path / tree
-        for name in ("src/core", "src/rqfast"):
+        for name in ("src/core/json", "src/rqfast"):
             (folder / name).mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / "setup.py", folder)
         (folder / "setup.cfg").write_text("[options]\npackage_dir = =src\n")
-        (folder / "src/_core.pyx").write_text('include "core/value.pxi"\n')
-        (folder / "src/core/value.pxi").write_text(f"VALUE = {value}\n")
+        (folder / "src/_core.pyx").write_text('include "core/json/value.pxi"\n')
+        (folder / "src/core/json/value.pxi").write_text(f"VALUE = {value}\n")
         variables = os.environ | {"RQFAST_BUILDS": str(tmp_path / "kept"), "CFLAGS": flags}
         log = subprocess.check_output([sys.executable, "setup.py", "build_ext", "-i"], cwd=folder, env=variables)
         read = [sys.executable, "-c", "import _core; print(_core.VALUE)"]

@@ -98,7 +98,7 @@ def test_the_core_has_no_sql_of_its_own() -> None:
     core = Path(__file__).parents[2] / "src"
     if not (core / "_core.pyx").is_file():
         pytest.skip("the source of the core is not here")
-    text = "".join(path.read_text(encoding="utf-8") for path in [core / "_core.pyx", *core.glob("core/*.pxi")])
+    text = "".join(path.read_text(encoding="utf-8") for path in [core / "_core.pyx", *core.glob("core/**/*.pxi")])
     code = re.sub(r'""".*?"""|#[^\n]*', "", text, flags=re.DOTALL)
     assert re.findall(r"[\"'](?:SELECT|INSERT|UPDATE|DELETE|CREATE|DROP|WITH|PRAGMA)\b", code) == []
 

@@ -117,7 +117,7 @@ def tied(group: str, seq: int) -> Claim:
 
 def test_the_core_imports_nothing_that_does_io_or_tells_the_time() -> None:
     source = Path(__file__).parents[2] / "src"
-    files = [source / "_core.pyx", *sorted((source / "core").glob("*.pxi"))]
+    files = [source / "_core.pyx", *sorted((source / "core").rglob("*.pxi"))]
     assert len(files) > 3
     found = set()
     for file in files:

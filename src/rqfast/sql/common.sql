@@ -5,7 +5,7 @@
 -- the same change.
 --
 -- Many parameters are JSON lists of rows. In json_each, `key` is the position of a row and `value` is the row.
--- core/wire.pxi has the fields of the rows that the core sends, and the constants that it shares with the SQL.
+-- core/requests/wire.pxi has the fields of the rows that the core sends, and the constants that it shares with the SQL.
 
 -- fragment: NEVER
 -- Later than any time.
@@ -65,8 +65,8 @@ coalesce((SELECT seq FROM sqlite_sequence WHERE name='{messages_raw}'),0)
 (SELECT {x} FROM {lane} WHERE lane=:lane)
 
 -- fragment: fields
--- What is stored of each message, in the order of `FIELDS` in core/wire.pxi. {x} is the table, with a dot. ("key" is
--- quoted, or rqlite v8 would not recognize RETURNING.)
+-- What is stored of each message, in the order of `FIELDS` in core/requests/wire.pxi. {x} is the table, with a dot.
+-- ("key" is quoted, or rqlite v8 would not recognize RETURNING.)
 {x}seq,{x}group_id,{x}event,{x}rank,{x}headers,{x}published_at,{x}"key"
 
 -- fragment: head

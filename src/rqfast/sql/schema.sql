@@ -449,7 +449,7 @@ CREATE INDEX {r_seen} ON {reports}(seen_at)
 CREATE TABLE {imports}(
     name TEXT PRIMARY KEY,
     stored INT NOT NULL,  -- how many of its rows are stored
-    digest TEXT NOT NULL,  -- of these rows, see core/bookmark.pxi
+    digest TEXT NOT NULL,  -- of these rows, see core/producers/bookmark.pxi
     used_at REAL NOT NULL
 ) WITHOUT ROWID
 
@@ -710,7 +710,7 @@ CREATE VIEW {told}(id,v) AS SELECT lane,json_array(n,json(lost_a),(SELECT {plain
 
 -- name: taken
 -- since: 4.1
--- The leased message of each stamped group, for `_taken_lease` in core/claimed_rows.pxi.
+-- The leased message of each stamped group, for `_taken_lease` in core/requests/claimed_rows.pxi.
 CREATE VIEW {taken}(until,of_turn,v) AS
 SELECT ready_at,turn,json_array({small_fields(m.)},max(priority,0),turn,CAST(event AS TEXT),{exact_time(published_at)})
 FROM {groups} g INDEXED BY {g_due}

@@ -8,7 +8,7 @@
 --   upto    where this step ends, or NULL if it is the last one
 --   base    the seq or the time at which the call began. It leaves later rows alone.
 --
--- All statements of an operation get the same parameters (`AdminOperation._parameters` in core/admin.pxi):
+-- All statements of an operation get the same parameters (`AdminOperation._parameters` in core/calls/admin.pxi):
 --   1  the lane
 --   2  a JSON list of groups, or of whatever else the call is about
 --   3  a seq, or a JSON list of seqs

@@ -6,8 +6,8 @@
 -- parameters: size, visibility, large
 
 -- fragment: event_size
--- The bytes of an event once it is unpacked. A compressed one begins with "zstd:SIZE:" (core/compression.pxi). Even for
--- a damaged one, the result is an integer and not negative.
+-- The bytes of an event once it is unpacked. A compressed one begins with "zstd:SIZE:" (core/json/compression.pxi).
+-- Even for a damaged one, the result is an integer and not negative.
 iif(event GLOB 'z*',abs(substr(event,6,8)|0),length(CAST(event AS BLOB)))
 
 -- fragment: surplus

@@ -82,7 +82,7 @@ until={t}+:visibility AND turn={turn}
 (SELECT max(g.priority,0) FROM {groups} g WHERE g.group_id=CAST({messages}.group_id AS TEXT))
 
 -- fragment: claimed
--- What a claim returns of each message, in the order of core/wire.pxi. `expires` follows.
+-- What a claim returns of each message, in the order of core/requests/wire.pxi. `expires` follows.
 {fields()},attempts,lock_expiry,{claimed_priority},{turn}
 
 -- fragment: small_fields
@@ -107,7 +107,7 @@ ON CONFLICT(seq) DO UPDATE SET {new_lease}
     -- An earlier claim of this request may have used the same stamp. Skip the heads that it has leased.
     WHERE (locked_by IS NULL OR lock_expiry<{t})  -- A lease is still live at the moment of lock_expiry.
         AND {not_expired({t})}  -- run_timers removes an expired head, and makes its group claimable again.
--- Each returned column costs time in rqlite, so the small fields share one (core/claimed_rows.pxi unpacks it).
+-- Each returned column costs time in rqlite, so the small fields share one (core/requests/claimed_rows.pxi unpacks it).
 -- The last two stay outside, because JSON would escape the event once more, and round the time.
 RETURNING json_array({small_fields()},{claimed_priority},{turn}),event,published_at
 

@@ -69,7 +69,7 @@ WHERE {of_claim(token)}
 -- name: run_claim
 -- parameters: token
 -- Lease the heads, as claim_heads does. One more column has the followers, for `_unpacked_runs` in
--- core/claimed_rows.pxi. It is not JSON, because escaping large events would cost more than all the rest.
+-- core/requests/claimed_rows.pxi. It is not JSON, because escaping large events would cost more than all the rest.
 INSERT INTO {messages}(seq,group_id,event,locked_by,lock_expiry)
 SELECT head,'','',token,until FROM {claimed_runs}
 ON CONFLICT(seq) DO UPDATE SET locked_by=excluded.locked_by, lock_expiry=excluded.lock_expiry, attempts=attempts+1

@@ -1,5 +1,5 @@
 -- Publishing large events. Inside a JSON parameter, an event is escaped and parsed twice. These statements bind each
--- event instead. core/bound_events.pxi decides when, and repeats them for each 100 messages.
+-- event instead. core/requests/bound_events.pxi decides when, and repeats them for each 100 messages.
 
 -- fragment: ten_times
 {x},{x},{x},{x},{x},{x},{x},{x},{x},{x}

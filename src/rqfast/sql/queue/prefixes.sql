@@ -9,7 +9,7 @@
 :bounds->>{bounds.first}
 
 -- fragment: has_prefix
--- True if the id {x} has the prefix. `for_prefix` in core/statements.pxi replaces the length by its number.
+-- True if the id {x} has the prefix. `for_prefix` in core/requests/statements.pxi replaces the length by its number.
 substr({x},1,length({prefix}))={prefix}
 
 -- name: g_prefix

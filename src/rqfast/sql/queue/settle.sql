@@ -1,5 +1,6 @@
 -- Settling leases. A request has one JSON list of acks, and one of all other settlements. :rows is one of them.
--- core/wire.pxi names the fields of a row. The row `lease` has those that both lists share, and `settle` has all.
+-- core/requests/wire.pxi names the fields of a row. The row `lease` has those that both lists share, and `settle` has
+-- all.
 --
 -- A verdict comes first. It saves the positions of the rows whose lease is lost in the lane's row: lost_a for acks, and
 -- lost_n for the others. Later statements skip these rows, and the client raises LeaseLost for them.
