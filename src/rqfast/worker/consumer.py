@@ -20,8 +20,8 @@ from .call.threads import DaemonThreadPool
 from .claim.crashes import CrashCounter
 from .claim.deep_groups import DeepGroups
 from .claim.held import HeldMessages
+from .claim.in_flight import ClaimsInFlight, SentClaim
 from .claim.job_routes import JobRoutes, has_scheduled
-from .claim.pipeline import Pipeline, Request
 from .claim.room import Room, Settled, Wanted, make_room
 from .claim.suspects import Quarantine
 from .delivery import Claimed, Delivery
@@ -88,7 +88,7 @@ class Consumer:
         self.settler: Settler = Settler(
             subscription, source, visibility, events, self.notify, self._changed.set, shared.on_fatal
         )
-        self._pipeline = Pipeline(self.settler, self._changed.set)
+        self._in_flight = ClaimsInFlight(self.settler, self._changed.set)
         self.active: set[Delivery] = self.settler.active
         self.counts: Counts = self.settler.counts
         self._size = size
@@ -130,7 +130,7 @@ class Consumer:
         """Wait until there is something to do. Return the messages that replies have brought meanwhile."""
         await self._changed.wait()
         claimed, self._adopted = self._adopted, []
-        while request := self._pipeline.take_answered():
+        while request := self._in_flight.take_answered():
             claimed += self._read_reply(request)
         self._changed.clear()
         return claimed
@@ -159,11 +159,11 @@ class Consumer:
 
     def _call(self, admitted: list[Delivery]) -> None:
         """Give messages to the slots. Those that find no free slot are held."""
-        self.work.is_claiming = self._pipeline.asked > 0
+        self.work.is_claiming = self._in_flight.asked > 0
         if admitted:
             self.held.add(admitted)
             self.slots.fill()
-            self._pipeline.linger(self._room.seconds_for(self._in_work), self._room.linger)
+            self._in_flight.linger(self._room.seconds_for(self._in_work), self._room.linger)
 
     def _settle(self) -> None:
         """Start to save all outcomes, and to claim as many messages as there is room for. Do not wait for the reply."""
@@ -171,7 +171,7 @@ class Consumer:
         self._quarantine.notify()
         if not self._has_news or self.settler.must_wait or self._is_within_portion:
             return
-        if not self._pipeline.may_send(self.slots.count > 0):
+        if not self._in_flight.may_send(self.slots.count > 0):
             return
         self._has_news = False
         settled, saving = self.settler.send()
@@ -179,7 +179,7 @@ class Consumer:
         # This only waits for messages if nothing depends on an answer.
         waits = not (wanted.is_ahead or look or self._has_news or self._outage.is_down)
         if wanted.size:
-            ahead_of = wanted.size + self._pipeline.asked if wanted.is_ahead else 0
+            ahead_of = wanted.size + self._in_flight.asked if wanted.is_ahead else 0
             claim = self.source.claim(wanted.size, waits=waits, ahead_of=ahead_of)
             self.work.is_claiming = True
             if self._room.has_more:
@@ -187,7 +187,7 @@ class Consumer:
         elif self.work.is_paused:
             self._end_look(look)
         if claim is not None or saving:
-            self._pipeline.add(Request(Settled.of(settled), saving, wanted, claim, waits, look))
+            self._in_flight.add(SentClaim(Settled.of(settled), saving, wanted, claim, waits, look))
 
     # -- claiming -----------------------------------------------------------------------------------------
 
@@ -204,24 +204,24 @@ class Consumer:
 
         A request would only wait behind that claim. It would also split the portion for all later rounds.
         """
-        return self._room.is_quick and len(self.held) > 0 and self._pipeline.asked > 0
+        return self._room.is_quick and len(self.held) > 0 and self._in_flight.asked > 0
 
     def _wanted(self, settled: list[Delivery]) -> Wanted:
         """Return how many messages or runs to claim now."""
         if not self.work.may_start() or self.work.is_renewal_late:
             return Wanted()
         waiting = self.held.messages if self.subscription.batch else len(self.held)
-        waiting += self._pipeline.asked + len(self._adopted) + self.settler.unfinished
+        waiting += self._in_flight.asked + len(self._adopted) + self.settler.unfinished
         slots = self.slots
-        wanted = self._room.wanted(slots.count, waiting, settled, slots.take_slot_seconds(), self._pipeline.trip)
+        wanted = self._room.wanted(slots.count, waiting, settled, slots.take_slot_seconds(), self._in_flight.trip)
         if self._room.needs_limits:
             self.held.read_limits()
         limit, batch = self._size.limit, self.subscription.batch or 1
-        if self._size.is_link_full(self.source.download_since(self._pipeline.busy_since)) and self._pipeline.asked:
+        if self._size.is_link_full(self.source.download_since(self._in_flight.busy_since)) and self._in_flight.asked:
             return Wanted()
         return wanted if wanted.size <= limit else replace(wanted, size=limit - limit % batch or limit)
 
-    def _read_reply(self, request: Request) -> list[Delivery]:
+    def _read_reply(self, request: SentClaim) -> list[Delivery]:
         """Return the messages that a request has claimed."""
         claim, error = request.claim, None
         claimed: list[Delivery] = []
@@ -294,9 +294,9 @@ class Consumer:
         elif time.monotonic() - self._refused_since > MAX_REFUSED:
             raise error
         if error is None:
-            self._pipeline.on_success()
+            self._in_flight.on_success()
         else:
-            self._pipeline.on_failure()
+            self._in_flight.on_failure()
 
     def notify(self) -> None:
         """Let the loop send what has changed. A claim that waits for messages ends for that."""
@@ -355,7 +355,7 @@ class Consumer:
 
     @property
     def _is_over(self) -> bool:
-        return self._is_stopping and self.is_idle and not self._pipeline.asked
+        return self._is_stopping and self.is_idle and not self._in_flight.asked
 
     @property
     def paused(self) -> bool:
@@ -386,7 +386,7 @@ class Consumer:
     def _interrupt(self) -> None:
         self.held.return_all()
         self._quarantine.return_all(self.slots)
-        self._pipeline.drop_claims()
+        self._in_flight.drop_claims()
         self.notify()
         self._changed.set()
         if self._is_admitting and self._task is not None:
@@ -414,7 +414,7 @@ class Consumer:
         task, self._task = self._task, None
         if task is not None:
             task.cancel()  # The database does not answer.
-        self._pipeline.close()
+        self._in_flight.close()
         self.held.close()
         self.settler.close()
         return tasks

@@ -26,10 +26,10 @@ class ListCalls:
 
     async def run(self, deliveries: list[Delivery], waited: float) -> None:
         """Handle a batch. `waited` is how long the slot was free, in seconds."""
-        await Batch(self._work, self._runner, deliveries, self._failed).run(waited)
+        await BatchCalls(self._work, self._runner, deliveries, self._failed).run(waited)
 
 
-class Batch:
+class BatchCalls:
     """The calls for one batch. If one fails, `BatchFailures` says whether it is split.
 
     The head of a run stands for all its messages, unless each needs a context, an event or an outcome of its own.

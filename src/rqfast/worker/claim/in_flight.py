@@ -27,7 +27,7 @@ CHECK_INTERVAL, MAX_BLOCKED = 0.1, 0.25
 
 
 @dataclass(slots=True, eq=False)
-class Request:
+class SentClaim:
     """The settlements and the claim that have left together.
 
     Attributes:
@@ -48,7 +48,7 @@ class Request:
     was_blocked: bool = False
 
 
-class Pipeline:
+class ClaimsInFlight:
     """The requests in flight. After a failure, there is one at a time until the database answers again.
 
     Args:
@@ -59,7 +59,7 @@ class Pipeline:
         self._settler = settler
         self._wake = wake
         self._loop = asyncio.get_running_loop()
-        self._requests: list[Request] = []
+        self._requests: list[SentClaim] = []
         self._trips = deque[float](maxlen=TRIPS_COMPARED)
         self._backoff = OutageBackoff()
         self._has_failed = False
@@ -109,7 +109,7 @@ class Pipeline:
             self._linger_until = None
         return self._timer is None
 
-    def add(self, request: Request) -> None:
+    def add(self, request: SentClaim) -> None:
         self._requests.append(request)
         if request.claim is not None:
             request.claim.add_done_callback(lambda _: self._wake())
@@ -131,7 +131,7 @@ class Pipeline:
         if any(one.wanted.is_ahead for one in self._requests):
             self._checking = self._loop.call_later(CHECK_INTERVAL, self._check_loop, now + CHECK_INTERVAL)
 
-    def take_answered(self) -> Request | None:
+    def take_answered(self) -> SentClaim | None:
         """Remove and return the oldest request that has all its results.
 
         Its messages wait for its settlements, because a handler may need what has committed with the one before it.
