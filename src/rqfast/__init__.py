@@ -118,7 +118,7 @@ else:
         return sorted({*globals(), *_IN_WORKER})
 
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 __all__ = [
     "Ack", "Address", "AsyncRqliteTransport", "AsyncSqliteTransport", "AsyncTransport", "Attempt", "CallFuture",
