@@ -85,34 +85,34 @@ nav:
       - Tutorial: tutorial.md
       - When to use rqfast: when.md
   - Guide:
-      - Workers: subscriptions.md
-      - Publishing a lot: publishing.md
-      - The queue: queue.md
-      - Guarantees: guarantees.md
+      - Workers: guides/workers.md
+      - Publishing a lot: guides/publishing.md
+      - The queue: guides/queue.md
+      - Guarantees: reference/guarantees.md
   - Common tasks:
-      - Periodic jobs: schedules.md
-      - Handlers with several steps: steps.md
-      - Limit each customer: tenants.md
-      - Inbox and outbox: outbox.md
-      - Recipes: recipes.md
+      - Periodic jobs: guides/schedules.md
+      - Handlers with several steps: guides/steps.md
+      - Limit each customer: guides/tenants.md
+      - Inbox and outbox: guides/outbox.md
+      - Recipes: guides/recipes.md
   - Frameworks:
-      - Django tasks: django.md
-      - FastAPI: fastapi.md
-      - taskiq: taskiq.md
+      - Django tasks: guides/django.md
+      - FastAPI: guides/fastapi.md
+      - taskiq: guides/taskiq.md
   - Operating:
-      - Deploying: deploying.md
-      - Operating: operating.md
-      - SQLite files: sqlite-files.md
-      - Web page: web.md
-      - Monitoring: monitoring.md
-      - Troubleshooting: failures.md
-      - Many processes: hub.md
-      - Several clusters: sharding.md
-      - Upgrading: upgrading.md
+      - Deploying: operating/deploying.md
+      - Operating: operating/operating.md
+      - SQLite files: reference/sqlite-files.md
+      - Web page: operating/web.md
+      - Monitoring: operating/monitoring.md
+      - Troubleshooting: operating/troubleshooting.md
+      - Many processes: operating/hub.md
+      - Several clusters: operating/sharding.md
+      - Upgrading: operating/upgrading.md
       - Security: security.md
   - Reference:
       - Overview: reference/index.md
-      - Command line: cli.md
+      - Command line: reference/cli.md
       - Python API:
           - Queues: reference/transport.md
           - Values: reference/values.md
@@ -123,19 +123,19 @@ nav:
           - Testing and web frameworks: reference/testing.md
           - Metrics and tracing: reference/observe.md
       - Connections: reference/connections.md
-      - Rules for workers: reference/handling.md
+      - Rules for workers: reference/workers.md
       - Rules for producers: reference/producers.md
       - Rules for steps: reference/steps.md
-      - Sizes and timeouts: limits.md
+      - Sizes and timeouts: reference/limits.md
       - Benchmarks: benchmarks.md
       - Compare the transports: comparing.md
-      - Development server: dev-server.md
-      - Soak: soak.md
+      - Development server: internals/dev-server.md
+      - Soak: internals/soak.md
       - Changelog: changelog.md
   - Switch to rqfast:
       - From a Postgres queue: from-postgres.md
       - From SQS FIFO: from-sqs.md
-      - From the pure-Python transport: moving-over.md
+      - From the pure-Python transport: guides/moving-over.md
   - For maintainers:
-      - Design: design.md
-      - Tests of the promises: proofs.md
+      - Design: internals/design.md
+      - Tests of the promises: internals/proofs.md

@@ -181,7 +181,7 @@ def headline(rows: list[Row]) -> str:
             lines.append([title, *(rates.get(place, "") for place in places)])
     text = "Messages per second, in a file and on rqlite, with nested events of about 300 bytes."
     if any(row.ratio for row in programs):
-        text += " In brackets is the ratio to the\n[pure-Python transport](docs/moving-over.md) that rqfast replaces."
+        text += " In brackets is the ratio to the\n[pure-Python transport](docs/guides/moving-over.md)."
     if weakest := weakest_of([row for row in rows if row.server in places]):
         label = "**rqfast loses:**" if weakest[0].loses else "**Its lowest ratio:**"
         # Of several rows for one place, the last one has the lowest ratio.

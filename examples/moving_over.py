@@ -4,7 +4,7 @@
 
 Two legacy workers and a legacy publisher are running. The first rqfast worker upgrades the tables and joins them. The
 legacy workers then stop one by one, and the publisher changes last. No message is lost or handled twice, and every
-group stays in order.  docs/moving-over.md has the steps.
+group stays in order.  docs/guides/moving-over.md has the steps.
 """
 
 from __future__ import annotations

@@ -336,7 +336,7 @@ def test_a_retry_may_start_before_the_first_attempt_is_acknowledged(place: Place
 @pytest.mark.skipif(sys.platform == "win32", reason="the page shows a POSIX shell")
 def test_the_page(tmp_path: Path) -> None:
     session = Session(tmp_path)
-    session.save(blocks("docs/taskiq.md", "python"))
-    first, *_ = blocks("docs/taskiq.md", "console")
+    session.save(blocks("docs/guides/taskiq.md", "python"))
+    first, *_ = blocks("docs/guides/taskiq.md", "console")
     with taskiq_worker("tasks:broker", tmp_path):
         session.run(first)

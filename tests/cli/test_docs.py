@@ -1,4 +1,4 @@
-"""docs/cli.md has all commands and exit codes, and its examples print what the page shows."""
+"""docs/reference/cli.md has all commands and exit codes, and its examples print what the page shows."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.docs.pages import blocks
 from tests.docs.session import commands as shown_commands
 from tests.support.command import Ran, call, commands, rqfast_command
 
-DOCS = Path(__file__).parents[2] / "docs" / "cli.md"
+DOCS = Path(__file__).parents[2] / "docs" / "reference" / "cli.md"
 # Examples that run for a long time or need another program.
 LEFT_OUT = (
     "rqfast demo", "rqfast dev", "rqfast hub", "rqfast soak", "rqfast inbox", "rqfast web", "rqfast work shop.",
@@ -61,7 +61,7 @@ def test_the_page_has_all_exit_codes() -> None:
 
 def examples() -> Iterator[tuple[str, list[str]]]:
     """Yield each command and its expected output."""
-    for block in blocks("docs/cli.md", "console"):
+    for block in blocks("docs/reference/cli.md", "console"):
         for one in shown_commands(block):
             if not one.line.startswith(LEFT_OUT):
                 yield one.line, one.shown
@@ -79,7 +79,7 @@ def plain(lines: list[str]) -> list[str]:
 
 @pytest.mark.slow
 def test_the_examples_do_what_they_show(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for block in blocks("docs/cli.md"):
+    for block in blocks("docs/reference/cli.md"):
         if block.title is not None:
             (folder / block.title).write_text(block.text, encoding="utf-8")
     wrong = []
@@ -96,5 +96,5 @@ def test_the_examples_do_what_they_show(folder: Path, monkeypatch: pytest.Monkey
             ran = call(*words[1:])
         assert ran.status in (0, 1), (command, ran)
         printed = plain((ran.out + ran.err).splitlines())
-        wrong += difflib.unified_diff(plain(shown), printed, "docs/cli.md", command, n=0, lineterm="")
+        wrong += difflib.unified_diff(plain(shown), printed, "docs/reference/cli.md", command, n=0, lineterm="")
     assert not wrong, "\n".join(wrong)

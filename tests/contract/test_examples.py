@@ -16,7 +16,7 @@ from tests.support.views import Queue, queue_name
 URL = '"queue.db"'
 EXAMPLES = [
     block
-    for block in (*blocks("README.md", "python"), *blocks("docs/queue.md", "python"))
+    for block in (*blocks("README.md", "python"), *blocks("docs/guides/queue.md", "python"))
     if URL in block.text and "Transport" not in block.output
 ]
 # The examples and the demo choose sync or async themselves.

@@ -1,4 +1,4 @@
-"""The limits of docs/limits.md: what is refused, split, bounded or cleaned up."""
+"""The limits of docs/reference/limits.md: what is refused, split, bounded or cleaned up."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ import pytest
 from rqfast.sql.loader import SqlFiles, read_files
 from tests.docs.pages import ROOT, read
 
-PAGES = ("CONTRIBUTING.md", "docs/design.md")
+PAGES = ("CONTRIBUTING.md", "docs/internals/design.md")
 SUFFIXES = (".py", ".pyi", ".pyx", ".pxi", ".sql")
 SOURCES = [path for top in ("src", "tests", "bench") for path in (ROOT / top).rglob("*") if path.suffix in SUFFIXES]
 

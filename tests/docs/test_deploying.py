@@ -1,4 +1,4 @@
-"""The configuration files in docs/deploying.md work with the real programs, as far as a test can start them."""
+"""The configuration files in the page on deploying work with the real programs, as far as a test can start them."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.docs.pages import blocks, pages
 from tests.docs.session import Session
 from tests.support.cluster import Node, free_port, make_certificate, wait_until
 
-FILES = {block.title: block.text for block in blocks("docs/deploying.md") if block.title is not None}
+FILES = {block.title: block.text for block in blocks("docs/operating/deploying.md") if block.title is not None}
 UNITS = {block.title: block.text for page in pages() for block in blocks(page, "ini") if block.title is not None}
 
 
@@ -90,7 +90,7 @@ def test_nodes_with_this_unit_become_one_cluster(tmp_path: Path) -> None:
     unit = UNITS["/etc/systemd/system/rqlited.service"]
     command = unit.partition("ExecStart=")[2].partition("\nRestart=")[0].replace("\\\n", " ")
     command = re.sub(r"/etc/rqlite/\w+\.crt", str(tls[0]), command).replace("/etc/rqlite/node.key", str(tls[1]))
-    [users] = [block.text for block in blocks("docs/operating.md") if block.title == "users.json"]
+    [users] = [block.text for block in blocks("docs/operating/operating.md") if block.title == "users.json"]
     (tmp_path / "users.json").write_text(users)
     command = command.replace("/etc/rqlite/users.json", str(tmp_path / "users.json"))
     nodes = {}

@@ -29,7 +29,9 @@ def missing(block: Block) -> set[str]:
 
 def test_they_are_found() -> None:
     assert len(EXAMPLES) >= 25
-    assert {"docs/queue.md", "docs/subscriptions.md", "docs/monitoring.md"} <= {block.page for block in EXAMPLES}
+    assert {"docs/guides/queue.md", "docs/guides/workers.md", "docs/operating/monitoring.md"} <= {
+        block.page for block in EXAMPLES
+    }
 
 
 def test_each_worker_that_gives_up_has_a_back_off() -> None:
@@ -55,7 +57,7 @@ def test_the_examples_run(page: str, tmp_path: Path) -> None:
 @pytest.mark.cluster("the producer of the guide")
 def test_the_producer_survives_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
     """The node dies in the middle of the rows, and returns only after two calls have given up."""
-    (block,) = [block for block in EXAMPLES if block.name == "docs/publishing.md:Outages"]
+    (block,) = [block for block in EXAMPLES if block.name == "docs/guides/publishing.md:Outages"]
     with Cluster(1) as cluster:
         (node,) = cluster.nodes
         failures: list[Exception] = []

@@ -9,10 +9,10 @@ import pytest
 from tests.docs.pages import ROOT, pages, read
 
 NAMED = re.compile(r"`(\w+/test_\w+\.py)::(\w*)`")
-# The sections of docs/proofs.md: the page with the promises, where they begin, and their minimum number.
+# The sections of docs/internals/proofs.md: the page with the promises, where they begin, and their minimum number.
 SECTIONS = {
-    "Guarantees": ("docs/guarantees.md", "## The rules", 56),
-    "Sizes and timeouts": ("docs/limits.md", "## Sizes", 30),
+    "Guarantees": ("docs/reference/guarantees.md", "## The rules", 56),
+    "Sizes and timeouts": ("docs/reference/limits.md", "## Sizes", 30),
 }
 TOLD = [*(page for page in ("CONTRIBUTING.md", "SECURITY.md") if (ROOT / page).is_file()), *pages()]
 
@@ -26,7 +26,7 @@ def entries(text: str) -> list[str]:
 def test_each_promise_has_its_tests(section: str) -> None:
     page, heading, least = SECTIONS[section]
     promises = entries(read(page).partition(heading)[2].partition("## Slow cases")[0])
-    table = read("docs/proofs.md").partition(f"## {section}\n")[2].partition("\n## ")[0]
+    table = read("docs/internals/proofs.md").partition(f"## {section}\n")[2].partition("\n## ")[0]
     proofs = dict(row.split(" | ") for row in entries(table))
     assert len(promises) >= least
     assert [promise for promise in promises if not promise.startswith(tuple(proofs))] == []
@@ -37,7 +37,7 @@ def test_each_promise_has_its_tests(section: str) -> None:
 
 def test_each_protection_has_its_tests() -> None:
     promises = entries(read("SECURITY.md").partition("## What rqfast protects you from\n")[2].partition("\n## ")[0])
-    table = read("docs/proofs.md").partition("## Security\n")[2].partition("\n## ")[0]
+    table = read("docs/internals/proofs.md").partition("## Security\n")[2].partition("\n## ")[0]
     assert promises and len(entries(table)) >= 20
     assert {promise.partition(":")[0].strip("*") for promise in promises} == set(re.findall(r"\*\*(.+?)\*\*", table))
     assert [row for row in entries(table) if "::test_" not in row] == []
@@ -45,14 +45,14 @@ def test_each_protection_has_its_tests() -> None:
 
 
 def test_each_further_behaviour_has_its_tests() -> None:
-    table = read("docs/proofs.md").partition("## Further tests\n")[2]
+    table = read("docs/internals/proofs.md").partition("## Further tests\n")[2]
     assert len(entries(table)) >= 29
     assert [row for row in entries(table) if "::test_" not in row] == []
     assert len(NAMED.findall(table)) == table.count("::")
 
 
 def test_each_rule_is_told() -> None:
-    found = re.findall(r"^- \*\*(\d+)\. ", read("docs/guarantees.md"), re.MULTILINE)
+    found = re.findall(r"^- \*\*(\d+)\. ", read("docs/reference/guarantees.md"), re.MULTILINE)
     assert found == [str(number) for number in range(1, 14)]
 
 

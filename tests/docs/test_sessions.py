@@ -58,16 +58,16 @@ def test_start_in_five_minutes(tmp_path: Path) -> None:
 def test_django_tasks(tmp_path: Path) -> None:
     pytest.importorskip("django.tasks", reason="Django 6 is not installed")
     session = Session(tmp_path)
-    session.save(blocks("docs/django.md", "python"))
-    for block in blocks("docs/django.md", "console"):
+    session.save(blocks("docs/guides/django.md", "python"))
+    for block in blocks("docs/guides/django.md", "console"):
         session.run(block)
 
 
 def test_an_application_with_fastapi(tmp_path: Path) -> None:
     pytest.importorskip("fastapi", reason="FastAPI is not installed")
     session = Session(tmp_path)
-    session.save(blocks("docs/fastapi.md", "python"))
-    for block in blocks("docs/fastapi.md", "console"):
+    session.save(blocks("docs/guides/fastapi.md", "python"))
+    for block in blocks("docs/guides/fastapi.md", "console"):
         session.run(block)
 
 

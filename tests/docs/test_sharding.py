@@ -1,4 +1,4 @@
-"""The programs of docs/sharding.md keep each group in order while a cluster is added."""
+"""The programs of docs/operating/sharding.md keep each group in order while a cluster is added."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class Site:
     def __init__(self, folder: Path, urls: dict[str, str], stack: ExitStack) -> None:
         self.folder, self.urls, self.stack = folder, urls, stack
         self.session = Session(folder)
-        self.session.save(blocks("docs/sharding.md", "python"))
+        self.session.save(blocks("docs/operating/sharding.md", "python"))
         (folder / "shop.py").write_text(SHOP, encoding="utf-8")
         self.published: dict[str, list[int]] = defaultdict(list)
         self._numbers = itertools.count()

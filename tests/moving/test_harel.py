@@ -43,7 +43,7 @@ def test_the_contract_of_harel(any_q: MixedQueue) -> None:
 
 def lines_of_the_page(sign, url):
     """Run the lines of the first diff of the page, before or after the change. Return its transport."""
-    lines = blocks("docs/moving-over.md", "diff")[0].text.splitlines()
+    lines = blocks("docs/guides/moving-over.md", "diff")[0].text.splitlines()
     names = {"url": url}
     exec("\n".join(line[1:] for line in lines if line.startswith(sign)), names)
     return names["transport"]

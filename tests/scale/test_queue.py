@@ -33,7 +33,7 @@ NAMES = {text: name for name, text in (STATEMENTS.operate | STATEMENTS.queue).it
 # Statements that use the index of a prefix contain its length.
 NAMES |= {for_prefix(text, '["a/"]'): name for name, text in STATEMENTS.queue.items()}
 
-# The next statements are known to grow. docs/guarantees.md says when they matter.
+# The next statements are known to grow. docs/reference/guarantees.md says when they matter.
 # These read all leased and parked messages. They do so only after a lost reply, or after a minute without a write.
 READ_LOCKED = {"claim_read", "claim_read_bare", "run_read", "run_read_bare", "other_time"}
 MANY_LOCKED = {"running", "just expired", "retrying", "retrying under a limit", "many full limits"}

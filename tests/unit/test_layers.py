@@ -55,7 +55,7 @@ def imports(module: Path, text: str) -> set[str]:
 
 def wrong_imports(module: Path, text: str) -> set[str]:
     own = package_of(module)
-    assert own in DEPTH, f"add {own} to LAYERS, and to the table in docs/design.md"
+    assert own in DEPTH, f"add {own} to LAYERS, and to the table in docs/internals/design.md"
     return {name for name in imports(module, text) - {own} if DEPTH[name] <= DEPTH[own]}
 
 

@@ -1,4 +1,4 @@
-"""Decides how long producers wait for their streams, and which errors they get. docs/design.md has the rules.
+"""Decides how long producers wait for their streams, and which errors they get. docs/internals/design.md has the rules.
 
 It does no I/O and never sleeps. A method that must wait is a generator of `WaitUntil`s for a thread or a task.
 """

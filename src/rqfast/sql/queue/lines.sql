@@ -1,4 +1,4 @@
--- The line of a limit decides which groups get its free places. "Limits" in docs/design.md has the rules.
+-- The line of a limit decides which groups get its free places. "Limits" in docs/internals/design.md has the rules.
 --
 -- A limit has a line while its `again` is not NULL. The line is due when that time has come, which means that a place
 -- may be free. A request with claims then serves it with line_pick, line_gather and line_open, and ends with
