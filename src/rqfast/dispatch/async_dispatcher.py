@@ -86,11 +86,13 @@ class Dispatcher:
         self._pid = 0
         self._has_sent_later = False
         self._reads: set[asyncio.Task[Any]] = set()
-        # The loop would keep the hub's task and socket of a dropped transport.
+        # If the transport is dropped without `close`, close its connection to the hub. Otherwise the event loop would
+        # keep that connection's task and socket alive.
         self._finalizer = weakref.finalize(self, backend.hub.close_soon)
         self._finalizer.atexit = False
         if outgoing is None:
-            # Nothing can close an async transport at the end of the program, but the loss must not be silent.
+            # An async transport cannot be closed at the end of the program, because its loop no longer runs. Log the
+            # calls in the background that were left, so that they are not lost in silence.
             self._report = weakref.finalize(self, log_unreported, self.outgoing.streams, name, os.getpid())
 
     @property
@@ -173,7 +175,10 @@ class Dispatcher:
         asyncio.get_running_loop().call_later(LINGER, send)
 
     def needs_pause(self) -> bool:
-        """A source that lets the loop run its timers also lets it send."""
+        """Return whether the source of a `publish_many` must pause so that the loop can send its rows.
+
+        If the timer of `send_rows_later` has run since the last call, the source does not block the loop.
+        """
         has_sent, self._has_sent_later = self._has_sent_later, False
         return not has_sent
 
@@ -267,7 +272,8 @@ class Dispatcher:
                 await self.sender.drain(timeout)
             await self._backend.close()
         except asyncio.CancelledError:
-            # The loop ends, and cancels all its tasks. The connections must still close.
+            # `asyncio.run` cancels all remaining tasks when it ends (CPython 3.11, Lib/asyncio/runners.py,
+            # `_cancel_all_tasks`). Close the backend all the same, or its connections would stay open.
             await self._backend.close()
             raise
         finally:

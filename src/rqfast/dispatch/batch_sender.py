@@ -37,11 +37,13 @@ from .producers.outgoing import RETRY_DELAY, Outgoing
 from .producers.publish_soon_async import TaskOutgoing
 
 EXPIRY_INTERVAL = 0.1
-# uvloop would run a shorter timer at once, again and again.
+# The shortest pause between two batches, in seconds. uvloop rounds a delay to milliseconds (uvloop 0.24, loop.pyx,
+# `call_later`). It would run a shorter timer at once, and the sender would spin until the pause is over.
 MIN_PAUSE = 0.0006
 # If a timer is later than this, in seconds, the loop was blocked.
 MAX_LATENESS = 0.25
-# Threads send their calls themselves after this many lone ones, with at most this many seconds between them.
+# Blocking threads start to send their calls themselves after this many calls in a row that each had a request alone,
+# with at most this many seconds between them.
 MIN_LONE_CALLS, MAX_LONE_PAUSE = 3, 20.0
 
 log: logging.Logger = logging.getLogger("rqfast")
@@ -92,8 +94,8 @@ class BatchSender:
         self.deadlines: Deadlines = Deadlines(backend, self._batcher, self._outgoing, self._in_flight)
         self._expiry_timer: asyncio.TimerHandle | None = None
         self._pause_timer: asyncio.TimerHandle | None = None
-        # The batches that were in flight when stale leases arrived. Theirs may have ended by now, so nothing follows
-        # them. Otherwise a claim would take the messages that are still on their way.
+        # The batches that were in flight when a reply brought leases that were half over. Their own leases may end
+        # before they arrive. So no new batch is sent meanwhile, because its claims would take the same messages again.
         self._stale_batches: set[Batch] = set()
         self._cleanup_priority: int | None = None
         self._upkeep: asyncio.Task[None] | None = None
@@ -136,7 +138,8 @@ class BatchSender:
             self._outgoing.on_progress()
             self.send_next()
         elif isinstance(error, Unavailable) and self._streams.active:
-            # The calls of streams outlast this outage too.
+            # The calls of streams (`publish_soon`, `publish_many`) wait through an outage, also while the backend
+            # opens. Fail only the other calls, and try to open again.
             self._outgoing.on_outage(error)
             self._reject(self._drain_unless(lambda operation: operation.has_stream), error)
             task.get_loop().call_later(RETRY_DELAY, self.send_next)
@@ -160,7 +163,8 @@ class BatchSender:
             return self._send_next(idle) if self._batcher.waiting() or not (self.stopped or self.closed) else None
         finally:
             if self._streams.active:
-                # Send first. A producer that wakes up keeps the processor for its next rows.
+                # Wake waiting producers only after the batch has left. A producer that wakes up keeps the processor to
+                # make its next rows, which would delay the request.
                 asyncio.get_running_loop().call_soon(self._outgoing.update)
 
     def _send_next(self, idle: asyncio.Task[None] | None) -> Batch | None:
@@ -174,7 +178,8 @@ class BatchSender:
             return None
         self._batcher.max_size = self._backend.max_request_size
         if self._claims.refreshing:
-            # The extensions may need several requests, and a claim in between would take the leases that have ended.
+            # Leases that aged on their way are being extended, which may take several requests. Hold back the claims of
+            # workers, or they would take the messages whose leases have ended meanwhile.
             hold_worker_claims(self._batcher)
         batch = self._batcher.next_batch()
         if batch is None:
@@ -184,7 +189,7 @@ class BatchSender:
 
     def _begin(self, batch: Batch, since: float, idle: asyncio.Task[None] | None = None) -> Lane:
         batch.since = min(since, self._outgoing.stalled_since)
-        # The timer may look at the lane before its task has started.
+        # Begin the lane here and not in its task, because `_expire_operations` may read it before the task starts.
         lane = self._backend.begin(batch, self._on_sent)
         self._in_flight[batch] = lane, idle or asyncio.create_task(self._send_batches(batch), name="rqfast: lane")
         return lane
@@ -208,7 +213,8 @@ class BatchSender:
         """Send this batch and those that follow at once, so that a loop of calls needs only one task."""
         task = asyncio.current_task()
         if batch not in self._in_flight:
-            # An eager task starts before `send_next` has recorded it.
+            # An eager task factory runs this coroutine inside `create_task` (CPython 3.12, Lib/asyncio/tasks.py,
+            # `Task.__init__`). Let `_begin` record the batch first, or the lookup below would fail.
             await asyncio.sleep(0)
         while batch is not None:
             await self._run_batch(self._in_flight[batch][0], batch)
@@ -285,7 +291,7 @@ class BatchSender:
     def _on_not_applied(self, batch: Batch) -> None:
         """Send the calls of a batch again if they still have callers."""
         if batch.size > self._batcher.max_size and batch.is_splittable:
-            # The database answers, but needs smaller requests.
+            # The batch was too large, and will be split. The database does answer, so this is no outage.
             self._outgoing.on_progress()
         else:
             self._outgoing.stalled_since = min(self._outgoing.stalled_since, batch.since)
@@ -305,7 +311,7 @@ class BatchSender:
             self._pause_timer.cancel()
             self._pause_timer = None
         for later in self._in_flight:
-            # The time behind a request that was answered does not count.
+            # The later batches were waiting behind this one. Restart their timeouts, so that this wait does not count.
             later.since = min(time.monotonic(), self._outgoing.stalled_since)
         if self._outgoing.stalled_since < math.inf and not (self._batcher.waiting() or self._in_flight):
             self._outgoing.on_progress()
@@ -343,7 +349,7 @@ class BatchSender:
     def _lend_if_alone(self, ended: Batch) -> None:
         now = time.monotonic()
         is_alone = not (self._in_flight or self._batcher.waiting() or self._streams.active) and self._claims.is_idle
-        # Two rows can be one claim with its `ack=`.
+        # Allow two rows, because a claim with `ack=` is one call but two rows of the batch.
         is_lone_call = is_alone and ended.outcome is not None and ended.rows <= 2 and len(ended.calls()) == 1
         earlier = self._lone_calls if now - self._lone_at < MAX_LONE_PAUSE else 0
         self._lone_calls, self._lone_at = earlier + 1 if is_lone_call else 0, now
@@ -361,7 +367,8 @@ class BatchSender:
         if loan is not None and (request := loan.recall()) is not None:
             request.is_on_loop = True
             self._batcher.adopt(request.batch)
-            # As on the loop, the time for which the thread was blocked does not count.
+            # The thread may have been blocked since it began, for example by a signal handler. Count at most
+            # `MAX_LATENESS` of that against the timeout, which measures how long the database is silent.
             request.hand_over(self._begin(request.batch, max(request.began, time.monotonic() - MAX_LATENESS)))
             self._watch_deadlines()
 
@@ -382,7 +389,8 @@ class BatchSender:
         if self._backend.timeout < math.inf:
             self.deadlines.expire(time.monotonic())
         elif any(batch.since + EXPIRY_INTERVAL < time.monotonic() for batch in self._in_flight):
-            # In a file, deadlines count only if this slow batch gets no result.
+            # A SQLite backend has no timeout for requests. Start the deadlines of the calls that wait behind this slow
+            # batch. They take effect only if the batch gets no result, for example because the file stays locked.
             self._batcher.set_deadlines(time.monotonic() + self._outgoing.timeout)
         if self._streams.active:
             self._outgoing.update()
@@ -450,7 +458,7 @@ class BatchSender:
         if self._streams.active:
             self.drain_until = max(self.drain_until, now + 2 * EXPIRY_INTERVAL)
             return True
-        # Nobody needs the end of a request that has timed out.
+        # Do not wait for a request that has timed out and has no callers left. It would only delay closing.
         is_sending = any(batch.has_callers or now < batch.since + self._backend.timeout for batch in self._in_flight)
         return bool(is_sending or self._claims.tasks or self._batcher.waiting() or self._opening) and (
             now < self.drain_until

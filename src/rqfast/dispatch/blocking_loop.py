@@ -42,14 +42,16 @@ from .threads.loop_thread import STOP_TIMEOUT, LoopThread, new_slot
 
 R = TypeVar("R")
 
-# The dispatchers of a parent process. Freeing one would remove its sockets from the selector, which the parent shares.
+# A forked child keeps the dispatchers of its parent here, so that they are never freed. Freeing one would remove its
+# sockets from the selector, which the parent shares. asyncio does not support a fork of a running loop:
+# https://github.com/python/asyncio/issues/347
 _inherited: list[Dispatcher] = []
 
 
 class Wake:
     """A run of `_run_inbound` that was scheduled on the loop."""
 
-    # Once it has begun, it may miss what is posted.
+    # Once the run has begun, it may miss a call that is added to `_inbound`. That call must schedule another run.
     has_begun = False
 
 
@@ -72,11 +74,13 @@ class BlockingLoopDispatcher:
         self._connect(backend)
 
     def _connect(self, backend: Backend) -> None:
-        # A list has the rows of a `publish_many`.
+        # What threads have handed to the loop. An entry is the arguments of `_run_on_loop`, or a list with rows of a
+        # `publish_many`.
         self._inbound: deque[tuple[Callable[[Any], None], Any, Sequence[Operation]] | list[Publish]] = deque()
         self.outgoing: ThreadOutgoing = ThreadOutgoing(self._options, backend.outage_timeout, self.name)
         self.outgoing.on_result = self._schedule_delivery
-        # The claims in progress. If `close` removes one before its own call does, it returns the leases.
+        # The claims in progress. If `close` removes a claim before its caller does, `close` returns the leases and the
+        # caller gets `Closed`.
         self._claiming: dict[ThreadClaim, bool] = {}
         self._wake = Wake()
         self._wake.has_begun = True
@@ -91,7 +95,8 @@ class BlockingLoopDispatcher:
         except BaseException:
             self._close_on_loop()
             raise
-        # Set these last. Until then, other threads of a child wait, and after an error its next call tries again.
+        # Set `_backend` and `_pid` last, because a matching `_pid` means "connected". Until then, the other threads of
+        # a forked child wait in `check_thread`, and after an error the next call connects again.
         self._backend = backend
         self._pid = os.getpid()
 
@@ -135,11 +140,13 @@ class BlockingLoopDispatcher:
             except RuntimeError:
                 raise Closed("this transport was closed") from None
             except BaseException:
-                # Interrupted, perhaps before the loop was notified. These calls must not wait for the next one.
+                # A signal handler has raised, perhaps before the loop was notified. Notify it again, or the calls in
+                # `_inbound` would stay there until the program makes another call.
                 with contextlib.suppress(RuntimeError):
                     self._thread.loop.call_soon_threadsafe(self._run_inbound, wake)
                 raise
-            # Set this last, because a signal handler that posts earlier must notify the loop.
+            # Set `_wake` only after the run is scheduled. Otherwise a signal handler that makes a call in between would
+            # not notify the loop, and would wait for a run that nobody has scheduled.
             self._wake = wake
 
     def _run_inbound(self, wake: Wake) -> None:
@@ -149,9 +156,10 @@ class BlockingLoopDispatcher:
         except RqfastError as error:
             self._reject_inbound(error)
             return
-        # A call that has left `_inbound`, but is not in the batcher yet, must not be overtaken on the short way.
+        # Stop threads from sending calls themselves. They cannot see a call that has left `_inbound` and is not in the
+        # batcher yet, so they could overtake it.
         self._dispatcher.sender.recall()
-        # Sending from here saves an iteration of the loop.
+        # Send at the end of this method instead of in a scheduled callback. That saves an iteration of the loop.
         self._dispatcher.submitter.hold_wake()
         try:
             while self._inbound:
@@ -252,7 +260,8 @@ class BlockingLoopDispatcher:
         claims, slot = self._dispatcher.claims, new_slot()
         call.future = slot
         claim = ThreadClaim(claims, call, slot, None if on_lost is None else [])
-        # Several acks need the loop. So does `on_lost`, because a second claim follows a lost lease.
+        # A thread can only send a single request itself. Several acks need the loop, and so does an ack with `on_lost`,
+        # because a second claim follows if its lease was lost.
         is_one_call = not acks or (len(acks) == 1 and on_lost is None)
         try:
             self._claiming[claim] = True
@@ -316,7 +325,9 @@ class BlockingLoopDispatcher:
             raise RqfastError("close() from rqfast's own loop thread would wait for itself; use another thread")
         self._short_way.step_aside()
         for claim in list(self._claiming):
-            # This is a signal handler inside a claim. After it, nothing could return or settle the lease.
+            # A signal handler has called `close` while this thread was in a claim. Return the claim's leases now,
+            # because its caller could not settle them afterwards
+            # (test_a_signal_handler_settles_and_closes_during_a_claim).
             if claim.thread == get_ident() and self._claiming.pop(claim, False):
                 self._thread.call_soon(claim.drop)
         self._close_on_loop()
@@ -325,7 +336,8 @@ class BlockingLoopDispatcher:
         dispatcher = self._dispatcher
         dispatcher.sender.drain_until = time.monotonic() + DRAIN_TIMEOUT
         try:
-            # The loop moves this time while it finishes streams. If it does not, something blocks it.
+            # The loop keeps moving `drain_until` while it sends the rest of the streams. If that time is long past,
+            # something blocks the loop, so stop waiting for it.
             self._thread.call(dispatcher.close, lambda: time.monotonic() > dispatcher.sender.drain_until + STOP_TIMEOUT)
         finally:
             self._thread.stop()

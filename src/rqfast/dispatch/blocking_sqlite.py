@@ -70,7 +70,8 @@ class BlockingSqliteDispatcher:
         self._database = database
         self._steps = ClaimSteps(database.statements, database.clock, for_sqlite, options.max_poll)
         self._options = options
-        # The deadline of a call counts only if a batch gets no result.
+        # A call times out only if a batch gets no result, as with a locked file. It may wait longer than this behind
+        # batches that succeed.
         self.timeout: float = database.busy_timeout
         self.key: Hashable = database.key
         self.name: str = f"{database.path} queue={database.queue!r}"
@@ -88,13 +89,15 @@ class BlockingSqliteDispatcher:
         """Reset locks and calls. A child must not run its parent's calls."""
         self.outgoing: ThreadOutgoing = ThreadOutgoing(self._options, self._database.busy_timeout, self.name)
         self._batcher = Batcher(self._options.max_batch, MAX_BATCH_SIZE, streams=self.outgoing.streams)
-        # A list has the rows of a `publish_many`.
+        # The calls that are not in the batcher yet. An entry that is a list has rows of a `publish_many`.
         self._arrived: deque[Operation | list[Publish]] = deque()
         self._write_lock = NonReentrantLock()
         self._runner = DeliveryThread(self._run_waiting)
-        # A `publish_many` runs the batches itself. Two threads would only take turns at Python's lock, which is slower.
+        # Until this monotonic time, a `publish_many` runs the batches in its own thread, and the delivery thread keeps
+        # out. Two threads would only take turns at the GIL, which is slower.
         self._caller_runs_until = -math.inf
-        # Until then, callers do not try a locked file again. So those that have timed out get past the write lock.
+        # Until this monotonic time, no caller tries a locked file again. That leaves the write lock free, so callers
+        # that have timed out can get it and return their errors.
         self._retry_at = -math.inf
         self._sleeping = SleepingClaims()
         self._claim_ahead = BlockingClaimAhead(self, self._options.claim_ahead, self._runner.want)
@@ -137,11 +140,16 @@ class BlockingSqliteDispatcher:
 
     def send_rows_later(self, stream: RowStream) -> None:
         """See `Sender`."""
-        with suppress(RuntimeError):  # Python starts no threads at the end of a program.
+        # CPython 3.12 starts no threads at the end of a program: https://github.com/python/cpython/issues/113964
+        with suppress(RuntimeError):
             self._runner.call_later(LINGER, partial(self.send_rows, stream))
 
     def needs_pause(self) -> bool:
-        """A transaction needs Python's lock many times, and gets it only every 5 ms from a busy thread."""
+        """Return True, because a busy source of a `publish_many` would starve the transaction in another thread.
+
+        A transaction takes the GIL many times, and waits 5 ms each time that a busy thread has it (CPython,
+        Python/ceval_gil.c, `take_gil`).
+        """
         return True
 
     def run_steps(self, steps: Steps) -> None:
@@ -157,7 +165,8 @@ class BlockingSqliteDispatcher:
                 self._run_batch()
 
         if step.seconds < math.inf:
-            # A locked file would block this thread for longer.
+            # This wait has a time limit, and a locked file could block this thread beyond it. So let the delivery
+            # thread run the batch.
             self._caller_runs_until = -math.inf
             with suppress(RuntimeError):
                 self._runner.want()
@@ -265,7 +274,7 @@ class BlockingSqliteDispatcher:
         if must_pause:
             self._retry_at = time.monotonic() + RETRY_DELAY
         if must_pause and has_unclaims:
-            # No caller sends them again.
+            # No caller waits for the batch's unclaims, so none would try them again. Let the delivery thread do it.
             with suppress(RuntimeError):
                 self._runner.want()
 
@@ -287,7 +296,7 @@ class BlockingSqliteDispatcher:
         self._cleanup_priority = self._steps.on_reply(outcome, batch.first_passed)
         self._is_timer_due = outcome.timer_due
         for call, leases in outcome.stale_leases:
-            # The commit was slow. The thread of the claim extends the leases.
+            # After a slow commit, these leases are half over. The caller's thread extends them in `_claim_once`.
             call.resolve(leases if call.wants_list else leases[0])
         for call in outcome.empty_claims:
             call.resolve(None)
@@ -363,7 +372,8 @@ class BlockingSqliteDispatcher:
         return []
 
     def _poll(self, call: Claim) -> Next:
-        # Look at these first. One that ends during the poll may have come too late for it.
+        # Note the unfinished calls before the poll. The poll may miss a publish or ack that commits while it runs, and
+        # the claim would return nothing although an earlier call has made a message ready.
         unfinished = self._write_lock.run(self._unfinished_calls) if self._is_waited_for() else None
         return self._steps.after_poll(call, run_job(self._steps.poll([call]), self._carry_out), unfinished)
 
@@ -447,7 +457,8 @@ class BlockingSqliteDispatcher:
             self._arrived.extend([unclaim(lease) for lease in one_per_run(leases)])
             self._write_lock.run(self._run_batch)
         elif self._is_waited_for() and not self.closed:
-            # The claim may have committed. Only the next batch finds its leases, and the caller may run none.
+            # The interrupted claim may have committed. Only the next `_run_batch` finds its leases and unclaims them,
+            # and the program may make no further call. So wake the delivery thread.
             with suppress(RuntimeError):
                 self._runner.want()
 

@@ -57,12 +57,13 @@ class Deadlines:
             self._outgoing.on_outage(self.not_sent_error())
         grace, last_error = since + self._timeout, ""
         for batch, (lane, _task) in self._in_flight.items():
-            # The trouble of an earlier request holds up this one too.
+            # A request cannot be applied before the earlier ones, so their error also explains its timeout.
             last_error = last_error or lane.last_error
             batch.set_deadline(deadline)
             is_over = batch.is_waited_for and batch.all_expired(now, grace)
-            # A request that may be applied continues for its other callers. Otherwise they go into a new request.
-            # So do the calls of streams, which can wait for hours.
+            # When some calls time out, stop the request if it cannot have been applied. Its other calls then go into a
+            # new one. A request that may be applied continues for its other callers, unless it has calls of streams.
+            # Those can wait for hours, and the calls that timed out must not be repeated with them.
             can_stop = not lane.may_be_applied or batch.stream_calls > 0
             error = self._timeout_error(lane.may_be_applied, last_error)
             if has_expired := batch.expire(now, error, grace):

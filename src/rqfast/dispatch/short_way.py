@@ -61,7 +61,8 @@ class ShortWay:
             self._to_loop(self._take_over, request)
 
     def _to_loop(self, work: Callable[..., object], *arguments: object) -> None:
-        # The thread's next call must not overtake this work.
+        # Let the loan expire, so that the next call goes through the loop too. If the thread sent it itself, it could
+        # overtake `work`.
         if (loan := self._sender.loan) is not None:
             loan.until = -math.inf
         self._thread.call_soon(work, *arguments)

@@ -273,7 +273,8 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
                 lambda touch: dispatcher.submit(touch, touch),
             )
             task = loop.create_task(work)
-            # The task may be cancelled before it starts.
+            # Clean up in callbacks, because a task that is cancelled before it starts runs no `finally` of its
+            # coroutine (CPython 3.11, Lib/asyncio/tasks.py, `Task.__step`).
             task.add_done_callback(lambda _: feed.end())
             task.add_done_callback(lambda _: close())
             return sending.follow(NotedFuture(task))
@@ -330,7 +331,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
 
     def _claim_ahead(self, call: Claim, acked: CallFuture[None] | None) -> CallFuture[Lease[T] | None]:
         """Return a lease that was claimed ahead."""
-        # This comes first, so that a call from the wrong thread takes no lease.
+        # `new_future` raises `WrongLoop` in the wrong thread. Call it before taking a lease, which nobody would get.
         taken: CallFuture[Lease[T] | None] = self._dispatcher.new_future()
         lease = self._dispatcher.claim_ahead.take(call) if acked is None or self._options.ack_soon else None
         if lease is None:
@@ -348,7 +349,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
                 await ahead.fill(call)
                 lease = ahead.take(call) or await self._dispatcher.claims.submit(call)
         except Unavailable:
-            # `Unavailable` promises that nothing was applied.
+            # `Unavailable` promises that nothing was applied. If the ack has committed, return no message instead.
             if acked is None or self._options.ack_soon:
                 raise
         return lease
@@ -666,13 +667,13 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         if self._closing is None:
             self._closing = asyncio.ensure_future(self._close(self._outgoing.own_stream()))
             return TaskFuture(asyncio.shield(self._closing))
-        # Only the first caller gets its errors.
+        # A later call only waits until the transport is closed. The errors of closing go to the first caller.
         return TaskFuture(asyncio.ensure_future(wait_until_done(self._closing)))
 
     async def _close(self, own: Stream) -> None:
         outgoing = self._outgoing
         if outgoing.pid != os.getpid() and outgoing.streams.active:
-            # The calls before a fork belong to the parent.
+            # This is a forked child. The calls in the background belong to the parent, which also reports their errors.
             await self._dispatcher.close()
             return
         outgoing.refuse_queued()
@@ -697,7 +698,8 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         try:
             await self.close()
         except RqfastError as failed:
-            # The caller must see the block's own error.
+            # If the `async with` block has raised, only log the error of `close`. It would replace the block's
+            # exception.
             if error is None:
                 raise
             log.error("%s", with_notes(failed))

@@ -31,7 +31,8 @@ _fields_of = attrgetter(*Message.__match_args__)
 # What `if_waiting` can be, in the order of the core's numbers.
 IF_WAITING = ("skip", "replace")
 
-# The name of `step_add` in errors. It counts as a statement of the user, so its failure spares the rest of a batch.
+# The name of the statement `step_add` in errors. The prefix "with_statements" makes it count as a statement of the
+# user. So if it fails, only its own call fails, and not the rest of the batch.
 STEP_ADD = "with_statements (step_add)"
 
 
@@ -73,7 +74,8 @@ class OperationFactory:
                 raise InvalidMessage("if_waiting needs a key", "if_waiting")
             if dedup_id is not None:
                 raise InvalidMessage("pass either if_waiting or dedup_id, not both", "dedup_id")
-            # The database saves under this id which message this one became.
+            # The call returns the seq of the new message or of the one that waits. The database records which it was
+            # under this random dedup id.
             dedup_id = f"if_waiting:{secrets.token_urlsafe(12)}"
         call = _core.make_publish(
             group_id,

@@ -265,7 +265,7 @@ class Transport(Generic[T], metaclass=TransportType):
                 many calls failed.
         """
         outgoing = self._dispatcher.outgoing
-        # The calls before a fork belong to the parent.
+        # A forked child must not wait for the calls that its parent has started, because only the parent sends them.
         if outgoing.pid == os.getpid():
             if outgoing.streams.count:
                 self._dispatcher.check_thread()
@@ -370,7 +370,8 @@ class Transport(Generic[T], metaclass=TransportType):
     ) -> RowFeed:
         refusal = None
         try:
-            # This also connects again after a fork.
+            # Starting no calls raises if the transport is closed. In a forked child, it also connects again, which
+            # replaces `outgoing`. So it must come before `outgoing` is read.
             self._dispatcher.start(())
         except RqfastError as error:
             refusal = error
@@ -423,7 +424,7 @@ class Transport(Generic[T], metaclass=TransportType):
         try:
             return self._dispatcher.take_ahead(call) or next(iter(self._dispatcher.claim(call, [], None)), None)
         except Unavailable:
-            # `Unavailable` promises that nothing was applied.
+            # `Unavailable` promises that nothing was applied. If the ack has committed, return no message instead.
             if ack is None or self._options.ack_soon:
                 raise
             return None
@@ -1000,7 +1001,7 @@ class Transport(Generic[T], metaclass=TransportType):
         try:
             self.close()
         except RqfastError as failed:
-            # The caller must see the block's own error.
+            # If the `with` block has raised, only log the error of `close`. It would replace the block's exception.
             if error is None:
                 raise
             log.error("%s", with_notes(failed))

@@ -117,11 +117,13 @@ class WorkerApi:
     def claim(self, claim: Claim, *, waits: bool, ahead_of: int = 0) -> ClaimFuture:
         """Run a claim. With `waits`, it waits for a message until `end_wait`. See `Claim` for `ahead_of`."""
         start_wait(claim, time.monotonic(), math.inf if waits else 0.0)
-        # A worker claims again anyway, and must not wait for a producer that shares its connection.
+        # Let the claim pass earlier calls. Otherwise it would wait for the backlog of a producer that shares the
+        # connection. If it misses a message that way, the worker's next claim finds it.
         claim.may_overtake = True
-        # Giving up a reply that still arrives would only download its messages again.
+        # Do not time out while the reply is still arriving. The next claim would only download the same messages again.
         claim.has_grace = claim.is_workers = True
-        # A claim of few groups cannot get too many large heads, so it skips that check.
+        # `is_ahead` adds SQL that leaves large events in the queue (sql/queue/ahead.sql). Skip that SQL if the claims
+        # in flight ask for at most `MAX_LARGE` groups, because that many large events are allowed.
         claim.is_ahead = ahead_of * (claim.runs or claim.limit) > MAX_LARGE * claim.limit
         claim.ahead_of = ahead_of
         return self._dispatcher.claims.submit(claim)

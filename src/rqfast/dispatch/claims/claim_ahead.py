@@ -51,7 +51,7 @@ def _arguments(claim: Claim) -> Arguments:
 def _new_claim(arguments: Arguments, limit: int) -> Claim:
     worker, visibility, min_priority, groups = arguments
     claim = Claim(worker, visibility, min_priority, limit, True, False, groups)
-    # If it finds nothing, the caller's own claim follows.
+    # This claim does not wait for messages. If it finds none, the caller's own claim follows and does the waiting.
     start_wait(claim, time.monotonic(), 0.0)
     claim.may_overtake = claim.has_grace = True
     return claim
@@ -79,7 +79,7 @@ class HeldLeases:
         leases.extendleft([(lease, now) for lease in reversed(first)])
         leases.extend([(lease, now) for lease in others])
         if self._leases.get(arguments) is not leases:
-            # Another thread has just removed it.
+            # Another thread has just removed this deque from `_leases`. Nobody would take or unclaim these leases.
             self._return(leases)
 
     def take(self, arguments: Arguments) -> Lease[Any] | None:
@@ -97,7 +97,7 @@ class HeldLeases:
                 return lease
             self._unclaim(lease)
             if policy.is_old(lease):
-                # Younger ones go back too, so that they cannot overtake it.
+                # Return the leases behind the old one too. Otherwise their groups would be served before its group.
                 self._return(leases)
         return None
 
@@ -115,7 +115,7 @@ class HeldLeases:
         self._start_unclaim(lease)
 
     def _policy(self, arguments: Arguments) -> HoldPolicy:
-        """The caller needs at least half of the lease for its work."""
+        """Return a policy that hands out a lease only if half of it is left, which the caller needs for its work."""
         return HoldPolicy(self._limits, min_remaining=arguments[1] / 2)
 
     def due_read(self) -> Query[None] | None:
@@ -161,9 +161,9 @@ class ClaimAhead:
         self._calls, self._backend, self._submit_claim, self._start = calls, backend, submit_claim, start
         self._size = size
         self._held = HeldLeases(self._unclaim_soon, backend.statements)
-        # Only claims that have met a slow link have an entry.
+        # The limits on the size of claims. There is an entry only after a claim with these arguments had a slow reply.
         self._sizes: dict[Arguments, ClaimSize] = {}
-        # None stands for a refill that is about to start.
+        # The claims that are fetching more leases. None means that a thread has asked the loop to start one.
         self._refills: dict[Arguments, asyncio.Task[RqfastError | None] | None] = {}
         self._to_unclaim: deque[Lease[Any]] = deque()
         self._unclaimed: asyncio.Future[None] | None = None
@@ -184,13 +184,14 @@ class ClaimAhead:
         until = start_call_timeout(like, time.monotonic(), self._backend.outage_timeout)
         self._start_unclaims()
         if self._unclaimed is not None and not self._unclaimed.done():
-            # Until then, a claim would not find these groups.
+            # Wait for the pending unclaims. Their groups are still leased, so the claim could find nothing.
             timeout = self._backend.timeout
             await asyncio.wait((self._unclaimed,), timeout=None if timeout == math.inf else timeout)
         arguments = _arguments(like)
         if not self._held.count(arguments):
             refill = self._refill(arguments)
-            # In an outage, the claim ends first and has the better error.
+            # Wait a little longer than the claim's own timeout. In an outage, the caller then gets the claim's error,
+            # which says more than the one below.
             left = max(until - time.monotonic(), self._backend.timeout) + 2 * CHECK_INTERVAL
             await asyncio.wait((refill,), timeout=None if left == math.inf else left)
             if not refill.done():
@@ -198,7 +199,7 @@ class ClaimAhead:
                     f"no result within {self._backend.timeout:g} s; the claim continues, and later calls get its "
                     "messages"
                 )
-            # A caller that has time left claims by itself.
+            # Raise the refill's error only if the caller's time is over. Otherwise the caller tries a claim of its own.
             if not refill.cancelled() and (error := refill.result()) is not None and until <= time.monotonic():
                 raise copy(error)
 
@@ -281,7 +282,7 @@ class BlockingClaimAhead:
     def _claim(self, arguments: Arguments) -> Lease[Any] | None:
         unclaimed, self._unclaimed = self._unclaimed, None
         if unclaimed is not None:
-            # Until then, a claim would not find these groups.
+            # Wait for the pending unclaims. Their groups are still leased, so the claim could find nothing.
             with suppress(RqfastError):
                 self._dispatcher.wait(unclaimed)
         leases = self._dispatcher.claim(_new_claim(arguments, self._size), (), None)
@@ -289,7 +290,8 @@ class BlockingClaimAhead:
         if len(leases) > 1:
             if not self._is_started:
                 self._is_started = True
-                # `close` needs it, and Python starts no threads at the end of a program.
+                # Start the writer thread now, because `close` needs it for the unclaims and may run at the end of the
+                # program. CPython 3.12 starts no threads then: https://github.com/python/cpython/issues/113964
                 self._start_writer()
                 threading.Thread(target=self._watch, name="rqfast: claim_ahead", daemon=True).start()
             elif self._is_idle:
@@ -302,7 +304,8 @@ class BlockingClaimAhead:
                 with suppress(RqfastError):  # The claims report that the database does not answer.
                     self._dispatcher.query_for_claim_ahead(query)
             self._held.return_stale()
-            # Set this before the test, so that leases that arrive meanwhile are not missed.
+            # Set `_is_idle` before looking at `_held`. Otherwise `_claim` could add leases in between without waking
+            # this thread, and they would not be returned in time.
             self._is_idle = True
             if self._held:
                 self._is_idle = False

@@ -38,7 +38,8 @@ class ClaimSize:
     def learn(self, asked: int, messages: Sequence[Any], seconds: float) -> None:
         """Learn from a claim of `asked` messages. `seconds` is the longest slow download during it, or 0."""
         if seconds > self._target:
-            # If the claim is empty, other workers may have taken its messages while they were on the way.
+            # A slow claim ends empty if its leases have ended on the way and other workers have taken the messages.
+            # Then estimate from the number that it asked for.
             fitting = (len(messages) or asked) * self._target / seconds
             least = len(messages) * MIN_BYTES / max(1, sum(map(payload_size, messages)))
             self.limit = max(1, int(fitting), min(int(least), len(messages) * GROWTH))

@@ -77,7 +77,8 @@ class ClaimSteps:
 
     def first(self, claim: Claim, is_request_due: bool = False) -> Next:
         """Return the first step. A claim polls first unless it will probably find a message, or costs no request."""
-        # A worker only claims ahead if it has a backlog. What a reply says about work is not true for certain groups.
+        # A worker claims ahead only while there is a backlog, so such a claim will probably find messages. The policy
+        # only knows whether any group has work, so it cannot answer for a claim with a group filter.
         is_likely = claim.ahead_of or (claim.group_filter is None and self.policy.claims_at_once(claim.min_priority))
         return Next.SEND if claim.ack is not None or is_likely or is_request_due else Next.POLL
 
@@ -90,7 +91,8 @@ class ClaimSteps:
         while is_due:
             yield RunTimers(at_once=found[filters[0]][1] != 0)
             found = yield from self._find_work(filters)
-            # A claim that does not wait must not miss the messages behind an expired one.
+            # One run of the timers removes only some expired messages, and the others hide the messages behind them.
+            # Run the timers again if a claim would otherwise end now without a message.
             ending = {_filter_of(one) for one in claims if one.wait_until <= time.monotonic()}
             is_due = self.timers.are_behind(found[filters[0]][1], now) and any(
                 not found[one][0] for one in ending & found.keys()
@@ -129,7 +131,7 @@ class ClaimSteps:
         """
         policy = self.policy
         policy.replied(summary.claimable_priority, summary.exhausted_priorities)
-        # A poll runs due timers before the claim.
+        # If a timer is due, do not let the next claim skip its poll, because the poll runs the timers first.
         if summary.published_priority is not None and not summary.timer_due:
             policy.published(summary.published_priority)
         if summary.has_claimed:

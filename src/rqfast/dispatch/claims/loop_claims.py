@@ -92,7 +92,8 @@ class LoopClaims:
         outer = ClaimFuture(work, self.unclaim_soon)
 
         def finish(_: object) -> None:
-            # This function also keeps `outer` until `work` is done, so that it can unclaim messages that nobody takes.
+            # This closure also keeps `outer` alive until `work` is done. If the caller has dropped the future, `outer`
+            # must still be there to unclaim the messages.
             if outer.cancelled():
                 claimed.drop()
 
@@ -182,7 +183,8 @@ class LoopClaims:
 
     def _refresh_leases(self, claim: Any, leases: list[Any]) -> None:
         """Extend leases that aged on their way, then give them to the caller."""
-        # A claim that may overtake is not a call of the user, so it has no deadline to keep.
+        # Only workers and `claim_ahead` make claims with `may_overtake`. No call of the user waits for those, so their
+        # extensions get a timeout of their own.
         until = None if claim.may_overtake else self._call_deadline(claim)
         self.refreshing.add(claim)
         extending = self._start_settlements(extensions(claim, leases), until)
@@ -202,10 +204,11 @@ class LoopClaims:
             for lease in one_per_run(good):
                 self._submitter.start(unclaim(lease))
         elif good and self._backend.download_since(began) > claim.visibility / 2:
-            # The extension has waited for the reply to another claim.
+            # The extension has waited behind a slow download, so the leases are half over again. Extend them once more.
             self._refresh_leases(claim, good)
         elif good or claim.is_workers:
-            # A worker that has lost them all must choose the size of its next claim again.
+            # If a worker has lost all leases, give it the empty list, so that it can choose a smaller claim. Repeating
+            # this one could lose them again.
             claim.resolve(good if claim.wants_list else good[0])
         else:
             claim.applied, claim.has_polled = True, True
@@ -226,6 +229,7 @@ class LoopClaims:
 async def _are_accepted(futures: list[Future[Any]]) -> list[bool]:
     """Wait for settlements, and return for each whether it was accepted."""
     if futures:
-        # Do not await the futures themselves: if this task is cancelled, they must still be sent.
+        # Use `asyncio.wait`, because cancelling a task cancels the future that it awaits (CPython 3.11,
+        # Lib/asyncio/tasks.py, `Task.cancel`). The settlements must be sent even if this task is cancelled.
         await asyncio.wait(futures)
     return [not future.cancelled() and future.exception() is None for future in futures]

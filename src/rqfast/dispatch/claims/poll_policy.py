@@ -12,9 +12,11 @@ import time
 from ..._core import Claim
 
 FIRST_PAUSE = 0.01
-# After a message, the longest pause is this part of `max_poll`, but no less than `RECENT_PAUSE` seconds.
+# Right after this client has claimed a message, the pause between polls is at most this part of `max_poll`, or
+# `RECENT_PAUSE` seconds if that is more. With the full pause, the next message of a busy queue would wait for long.
 RECENT_FRACTION, RECENT_PAUSE = 0.1, 0.05
-# It grows with the time since that message, and is `max_poll` again after this many seconds.
+# That limit on the pause rises with the time since the last claimed message, so that an idle client polls rarely. It
+# reaches `max_poll` after this many seconds.
 QUIET_SECONDS = 60.0
 
 
@@ -30,7 +32,10 @@ class PollPauses:
         self._pause = FIRST_PAUSE
 
     def on_claimed(self) -> None:
-        """Note that this client got a message. Those of others do not count, or a whole fleet would poll quickly."""
+        """Note that this client has claimed a message.
+
+        The messages of other clients do not count. Otherwise each message would make all clients poll quickly.
+        """
         self._claimed_at = time.monotonic()
 
     def next(self) -> float:

@@ -25,13 +25,14 @@ from .time_of_day import TimeOfDay
 
 log: logging.Logger = logging.getLogger("rqfast")
 
-# Clients of a cluster wait for a random time of up to this, so that one of them runs a timer before the others look.
+# A client of a cluster waits for a random time of up to this many seconds before it runs due timers. Otherwise all
+# clients would send the same write at once, although only the first one succeeds.
 MAX_DELAY = 0.05
 # How long a client ignores timers if it cannot compute the next run of a schedule, in seconds.
 UNABLE_PAUSE = 5.0
 # How often a client logs that a schedule skips runs, in seconds.
 LOG_INTERVAL = 60.0
-# For how many schedules it remembers that.
+# For how many schedules a client remembers when it has last logged a skipped run.
 MAX_LOGGED = 10_000
 
 

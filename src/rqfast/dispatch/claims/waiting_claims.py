@@ -82,14 +82,18 @@ class WaitingClaims:
             start_timeout(claim, time.monotonic(), self._backend.timeout)
             if claim.group_filter is not None:
                 self._indexes.choose(claim)
-                # A busy worker never polls, so it checks here.
+                # Polls check whether a prefix needs an index. A busy worker never polls, so check here too.
                 self._check_prefixes([claim])
             self._start(claim)
         else:
             self._add(claim)
 
     def send_new(self) -> None:
-        """Send the claims that have no result of a poll yet. The next call could take their messages away."""
+        """Send the claims that still wait for their first poll, before an operating call such as `purge`.
+
+        Otherwise that later call would run first, and could take their messages away
+        (test_an_operating_call_follows_an_earlier_claim).
+        """
         now = time.monotonic()
         for claims in (self._polled, self._claims):
             waiting, claims[:] = claims.copy(), []
@@ -130,7 +134,8 @@ class WaitingClaims:
         if has_new and self._checking is not None:
             await asyncio.wait((self._checking,), timeout=FIRST_CHECK_TIMEOUT)
             if self._creating is not None and not self._creating.done():
-                # A claim would have to wait for this write anyway.
+                # The index is being created. Wait beyond the timeout, because a claim would queue behind that write
+                # anyway.
                 await asyncio.wait((self._checking,))
         for claim in claims:
             self._indexes.choose(claim)
@@ -160,8 +165,8 @@ class WaitingClaims:
         waiting, self._claims = self._claims, []
         sent: list[Claim] = []
         for claim in waiting:
-            # Send only claims that fit in one request. A second one would write without finding work.
-            # Claims of certain groups poll first, because the message may belong to another group.
+            # Send only claims that fit in one request. A second request would probably find no message left, and cost a
+            # write. Claims with a group filter poll first, because the message may belong to another group.
             is_separate = claim.group_filter is not None or (sent and not _share_statement(claim, sent[0]))
             if is_separate or claim.min_priority > max_priority or len(sent) >= MAX_WOKEN_CLAIMS:
                 self._claims.append(claim)
@@ -214,17 +219,20 @@ class WaitingClaims:
                     await self._sleep()
         finally:
             self._task = None
-            # Cancelled from outside, such as by a test that cancels all tasks. The claims still need a poll.
+            # Claims are left if other code has cancelled this task, such as a test that cancels all tasks. Let `_add`
+            # start a new task, or they would wait forever.
             if self._claims and not self._calls.closed:
                 self._add(self._claims.pop())
 
     async def _poll(self) -> None:
         polled = [claim for claim in self._claims if not claim.is_abandoned]
-        # `send_new` may take some out of the copy.
+        # While the poll runs, `send_new` removes the claims that it sends from `_polled`. Only those that are left
+        # there get the poll's result, or a claim would be sent twice. The poll itself works on the unchanged `polled`.
         self._polled, self._claims = polled.copy(), []
         if not polled:
             return
-        # Look at these first. One that ends during the poll may have come too late for it.
+        # Note the unfinished calls before the poll. The poll may miss a publish or ack that commits while it runs, and
+        # a claim would return nothing although an earlier call has made a message ready.
         unfinished = None if all(claim.may_overtake for claim in polled) else self._batcher.unfinished_calls()
         try:
             await self._calls.opened()
