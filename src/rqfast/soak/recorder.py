@@ -212,7 +212,8 @@ class RecordedTransport:
 
     def _end_claims(self) -> None:
         for call, future in list(self._claims.values()):
-            # The thread that extends leases may record the same claim.
+            # The thread that extends leases runs this method too. Only the thread whose `pop` succeeds records the
+            # claim, so that the journal does not have it twice.
             if future.done() and self._claims.pop(call.n, None) is not None:
                 self._end(call, future)
 
@@ -276,7 +277,8 @@ def add_rows_result(call: Call, seqs: Sequence[int] | None, error: Exception | N
     """
     call.ended = time.monotonic_ns()
     if isinstance(error, PublishIncomplete):
-        # A late request of an earlier call moves the position, as another import with the same name would.
+        # A late request of an earlier call can move the import's stored position. This call then fails as if another
+        # import had the same name, which is expected after an outage.
         has_moved = call.name == IMPORT and type(error.__cause__) is RqfastError
         if not has_moved and not isinstance(error.__cause__, Unavailable | OutcomeUnknown):
             raise error

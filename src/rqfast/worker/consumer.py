@@ -38,7 +38,8 @@ log: logging.Logger = logging.getLogger("rqfast.worker")
 # How long a stopping worker waits until its messages are unclaimed, in seconds. After that, their leases expire.
 UNCLAIM_TIMEOUT = 2.0
 
-# How long the queue's tables may refuse requests, in seconds. A restore is over by then, and a restart may help.
+# How long the queue's tables may refuse requests before the worker stops with the error, in seconds. Errors during a
+# restore are over by then. For others, a restart of the worker may help.
 MAX_REFUSED = 3.0
 
 
@@ -176,7 +177,8 @@ class Consumer:
         self._has_news = False
         settled, saving = self.settler.send()
         wanted, claim, look = self._wanted(settled), None, self._look
-        # This only waits for messages if nothing depends on an answer.
+        # Let the claim wait for messages only if nothing needs its reply soon. A claim ahead, a `look`, changes that
+        # are not sent yet and the check for the end of an outage all do.
         waits = not (wanted.is_ahead or look or self._has_news or self._outage.is_down)
         if wanted.size:
             ahead_of = wanted.size + self._in_flight.asked if wanted.is_ahead else 0
@@ -202,7 +204,8 @@ class Consumer:
     def _is_within_portion(self) -> bool:
         """Whether quick handlers have messages left, while the database has another claim to work on.
 
-        A request would only wait behind that claim. It would also split the portion for all later rounds.
+        A request that left now would only wait behind that claim. It would also carry only a part of a portion (see
+        `PORTIONS` in room.py), and all later requests would stay that small.
         """
         return self._room.is_quick and len(self.held) > 0 and self._in_flight.asked > 0
 
@@ -237,7 +240,8 @@ class Consumer:
                 self._room.on_claimed(request.wanted, claimed, request.settled)
                 self._deep_groups.on_claimed(claimed, request.settled, self.settler.seconds)
                 self._end_look(request.look)
-        # A wait that has ended without a message says nothing about the database.
+        # A waiting claim that ended without a message may never have reached the database. So it must not count as the
+        # end of an outage.
         if error or claimed or request.saving or not request.waits:
             if claim is not None and error is None:
                 self._outage.log_recovery()
@@ -245,7 +249,8 @@ class Consumer:
         if request.wanted.size:
             self.notify()
         if request.was_blocked and request.wanted.is_ahead:
-            # They have waited in the connection, and their groups may be paused by now.
+            # A handler has blocked the loop while these messages waited unread in the connection. They were claimed
+            # ahead, and their groups may be paused by now, so return them instead of starting them.
             self.held.return_late(claimed)
             return []
         return claimed
@@ -325,7 +330,8 @@ class Consumer:
     def start(self) -> None:
         self.notify()
         self._changed.set()
-        # A task factory might start it at once.
+        # Bypass the loop's task factory. An eager one would start `_run` before `_task` is set (CPython 3.12,
+        # Lib/asyncio/tasks.py, `Task.__init__`).
         self._task = asyncio.Task(self._run(), name=f"rqfast: claims of {self.name}")
         self._task.add_done_callback(self._on_ended)
 
@@ -341,7 +347,7 @@ class Consumer:
         self._has_failed = self._has_failed or error is not None
         if task.cancelled() and task is not self._interrupted:
             log.warning("%s: a task of the worker was cancelled by other code; the worker replaces it", self.name)
-        # The messages that had not reached a slot.
+        # Unclaim the messages that the ended task had not passed to a slot. Nothing else would settle them.
         self._adopted = []
         self.held.return_all()
         self.settler.unclaim([one for one in self.active.copy() if one.task is task and one.outcome is None])
@@ -390,7 +396,8 @@ class Consumer:
         self.notify()
         self._changed.set()
         if self._is_admitting and self._task is not None:
-            # The database may not answer the reads of these stages.
+            # `_route` and `_admit` wait for reads, which the database may not answer. Cancel the task, so that a pause
+            # or stop does not wait for them. `_on_ended` unclaims its messages and replaces it.
             self._interrupted = self._task
             self._task.cancel()
 

@@ -412,7 +412,8 @@ class Worker(OldWorker, ProcessBound):
                 except asyncio.CancelledError:
                     run.stop()
             if running.cancelled() and not is_task_cancelled():
-                # A TaskGroup would ignore the cancellation.
+                # Raise an error instead of `CancelledError`. A TaskGroup ignores a cancelled task, so the program would
+                # run on without its worker (CPython 3.11, Lib/asyncio/taskgroups.py, `_on_task_done`).
                 raise RqfastError(f"worker {self.name!r} stopped because other code cancelled its task") from None
             if not running.cancelled() and running.exception() is not None:
                 log.error("worker %r failed while it was stopping: %s", self.name, running.exception())
@@ -435,7 +436,9 @@ class Worker(OldWorker, ProcessBound):
             if run is None:
                 self._stop_requested = self._starting
                 if not self._starting and _is_loop_running():
-                    # A task that exists already begins before this callback. A later one begins after it.
+                    # Remember this stop only for the `serve()` tasks that were created before it. The loop runs
+                    # callbacks in order (CPython 3.11, Lib/asyncio/base_events.py, `call_soon`). So those tasks begin
+                    # before the `pop`, and later ones begin after it.
                     self._early_stops.append(asyncio.current_task())
                     asyncio.get_running_loop().call_soon(self._early_stops.pop, 0)
                 if self._connecting is not None:
@@ -553,7 +556,7 @@ class Worker(OldWorker, ProcessBound):
             raise ConfigError(f"{method}() takes either a subscription or a group=, not both")
         names = [one.name for one in self.subscriptions]
         if subscription is not None and subscription not in names:
-            # Another worker may have it. But it may also be a typing error.
+            # Only warn, because another worker may have this subscription. But the name may also be a typing error.
             log.warning(
                 "%s(%r) affects only other workers, because this one has no such subscription (it has %s)",
                 method, subscription, ", ".join(names),

@@ -64,7 +64,10 @@ class HeldMessages:
             return sum([one.size for one in self._waiting])
 
     def on_download(self, seconds: float) -> None:
-        """Let messages wait longer by the time of their download. If they went back, it would be spent again."""
+        """Let held messages wait longer by the time that their download took.
+
+        On a slow link, unclaiming them would only make a worker download them again.
+        """
         self._download = max(seconds, self._download if self._waiting else 0.0)
 
     def add(self, deliveries: list[Delivery]) -> None:
@@ -99,7 +102,9 @@ class HeldMessages:
     def take(self, count: int) -> list[Delivery]:
         """Return up to this many messages for one call of the handler, or one run. A suspect is alone."""
         taken: list[Delivery] = []
-        now = self._now()  # With a reading for each message, a stall could cut the batch.
+        # Read the clock once. With a reading for each message, a short stall would make the rest of the batch late, and
+        # it would go back (test_the_time_that_a_slot_needs_to_take_a_batch_does_not_cut_it).
+        now = self._now()
         while self._waiting and count > 0 and not self.is_closed:
             with self._lock:
                 if not self._waiting:
@@ -133,7 +138,11 @@ class HeldMessages:
         return self._policy.must_return(message, 0.0)
 
     def is_late(self, delivery: Delivery, waited: float = 0.0) -> bool:
-        """Return whether a message must not go to the handler any more. One that it has seen does not expire."""
+        """Return whether a message must not go to the handler any more.
+
+        Once a handler has seen the message, only its lease counts, and not its `expires` or the time that it has
+        waited.
+        """
         if delivery.lease_lost or delivery.has_expired:
             return True
         message = delivery.message

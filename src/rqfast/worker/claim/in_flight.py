@@ -20,7 +20,8 @@ from .room import Settled, Wanted
 REQUESTS_A_TRIP = 4
 # The least time between two requests in flight, in seconds. If the reply comes sooner, one larger request is faster.
 MIN_GAP = 0.01
-# The round trip is the shortest of this many. A longer one says more about a stall than about the distance.
+# The round trip is estimated as the shortest of this many measurements. A longer one usually comes from a stall, and
+# says little about the distance to the database.
 TRIPS_COMPARED = 3
 # While messages are claimed ahead, a timer runs this often. If it is late by `MAX_BLOCKED`, a handler blocks the loop.
 CHECK_INTERVAL, MAX_BLOCKED = 0.1, 0.25
@@ -100,7 +101,8 @@ class ClaimsInFlight:
         due = self._requests[-1].sent_at + max(MIN_GAP, self._gap) if self._requests else self._retry_at
         if has_handlers and self._linger_until is not None:
             due = max(due, self._linger_until)
-        # Some loops round their timers to a millisecond.
+        # Do not wait for a millisecond or less. uvloop rounds a delay to milliseconds (uvloop 0.24, loop.pyx,
+        # `call_later`), so the timer could run before the request is due.
         pause = due - time.monotonic()
         if self._timer is not None:
             self._timer.cancel()
@@ -119,7 +121,8 @@ class ClaimsInFlight:
             self._check_loop(request.sent_at)
 
     def _measure(self, sent_at: float, _: object) -> None:
-        # Requests that were in flight together have met the same stall, and those in an outage measure only timeouts.
+        # Measure only requests that left after the last measurement. Otherwise one stall would spoil all
+        # `TRIPS_COMPARED` values. During an outage, a request would only measure its timeout.
         if sent_at >= self._measured_at and not self._has_failed:
             self._measured_at = time.monotonic()
             self._trips.append(self._measured_at - sent_at)
@@ -134,7 +137,8 @@ class ClaimsInFlight:
     def take_answered(self) -> SentClaim | None:
         """Remove and return the oldest request that has all its results.
 
-        Its messages wait for its settlements, because a handler may need what has committed with the one before it.
+        Claimed messages also wait for the results of the request's settlements. Their handlers may need what has
+        committed with the ack of the previous message.
         """
         for request in self._requests:
             if (request.claim is None or request.claim.done()) and self._settler.has_answered(request.saving):
@@ -155,7 +159,8 @@ class ClaimsInFlight:
     def drop_claims(self, also_sent: bool = False) -> None:
         """Give up the claims that may still poll, because the database may not answer.
 
-        The transport unclaims what they get. The others are on their way, so a stop can wait for their messages.
+        The transport unclaims any messages that a dropped claim still gets. Claims with settlements, and claims ahead,
+        were sent without a poll. They are kept unless `also_sent` is set, so that a stop can wait for their messages.
         """
         for request in self._requests:
             if request.claim is not None and (also_sent or not (request.saving or request.wanted.is_ahead)):

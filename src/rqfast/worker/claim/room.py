@@ -20,15 +20,16 @@ from ..subscription import Subscription
 
 # Without prefetch=, a subscription has at least what its handlers finish in this many seconds. See `AdaptiveRoom`.
 HORIZON = 0.05
-# Handlers that take this many round trips keep their slots busy enough without messages that wait for them.
+# If a call of the handler takes this many round trips, its slot is busy enough without messages claimed ahead.
 SLOW_TRIPS = 5
 # Larger requests are hardly faster. Batches of runs have a higher limit, because each message costs less.
 MAX_MESSAGES, MAX_RUN_BATCH_MESSAGES = 1000, 2000
-# If no other group is left, a worker's share shrinks by this factor.
+# A worker's share is how many messages it may have at once. If a claim shows that no other group is ready, the share
+# shrinks by this factor. Otherwise one quick worker would keep all groups, and other workers would get none.
 SHRINK = 0.75
-# Then it grows by at least this many messages each time that the worker has claimed its whole share.
+# After it has shrunk, the share grows by at least this many messages each time that the worker has claimed all of it.
 MIN_GROWTH = 32
-# Before it has shrunk, or if it is no larger than the slots, it grows by this many for each claimed message.
+# Until the share has shrunk, or if it is no larger than the slots, it grows by this many for each claimed message.
 FIRST_GROWTH = 7
 # A large room is claimed in this many portions, so that database, network and handlers all have one to work on.
 PORTIONS, MIN_PORTION = 3, 64
@@ -36,19 +37,21 @@ PORTIONS, MIN_PORTION = 3, 64
 QUICK_PORTIONS = 2
 # If no round trip was shorter than this many seconds, the network needs a portion of its own.
 NEAR_TRIP = 0.02
-# The pace is an average over about this many seconds of work, and `SLOW_TRIPS` round trips.
+# The handlers' time for a message is averaged over about this many seconds of work, plus `SLOW_TRIPS` round trips.
 PACE_SECONDS = 0.1
-# Nothing is claimed ahead if the limits were not read within this many seconds.
+# Nothing is claimed ahead if the queue's limits were not read within this many seconds. A message that waits in the
+# worker could use up a place of a limit that the worker does not know of.
 MAX_LIMITS_AGE = 4 * READ_INTERVAL
 
 # If the handlers will be done within this many seconds, the next request waits for them.
 LINGER = 0.002
-# The same for batches of runs, whose requests take longer.
+# `LINGER` for subscriptions with both `batch=` and `run=`, whose requests take longer.
 RUN_BATCH_LINGER = 0.016
 
 # With prefetch=, a message goes back after this part of `visibility`, because another worker may have time for it.
 MAX_WAIT_FRACTION = 1 / 3
-# The free places then stay empty for a multiple of `visibility`. It is random, so that not all are filled at once.
+# After prefetched messages have gone back, their places stay empty for a multiple of `visibility` between these two.
+# The multiple is random, so that not all places are filled again at once.
 MIN_EMPTY, MAX_EMPTY = 1.0, 4.0
 
 
@@ -128,7 +131,8 @@ class Room:
         taken = running * self._batch + waiting
         size = self._free(taken, calls, trip)
         if self._has_one_group and calls == 1 and self._batch == 1:
-            # A single claim has a faster form. If another group is ready by now, it has the next turn.
+            # The last claim only got the next message of the group that was just settled. Ask for one message, because
+            # such a claim has faster SQL. If another group has become ready, it is first in turn and is not missed.
             size = min(size, 1)
         size = max(0, size - size % self._batch)
         return Wanted(size, taken, self._is_ahead(size, taken))
@@ -173,7 +177,8 @@ class FixedRoom(Room):
         self._empty = [(until, count) for until, count in self._empty if until > time.monotonic()]
         room = self._base + max(0, self._ahead - sum(count for _, count in self._empty))
         if self._was_late:
-            # With any free place, this request would take the same messages again.
+            # Messages have just gone back because they waited too long. Keep the free places empty for a while, or this
+            # request would claim the same messages again.
             surplus, self._was_late = max(0, room - max(self._base, taken)), False
             self._empty.append((time.monotonic() + self._visibility * random.uniform(MIN_EMPTY, MAX_EMPTY), surplus))
             room -= surplus
@@ -235,11 +240,13 @@ class AdaptiveRoom(Room):
         super().on_claimed(wanted, claimed, settled)
         groups = [one.message.group_id for one in claimed]
         count = sum([one.size for one in claimed])
-        # A group that was just settled has the last turn. So it only comes again if no other one is ready.
+        # A group that was just settled goes behind all other ready groups. So if the claim got it again, or got less
+        # than it asked for, no other group is ready, and the share must shrink.
         freed = settled.sizes
         if count < wanted.size or not freed.keys().isdisjoint(groups):
             left = 0 if count < wanted.size else sum([freed[group] for group in freed.keys() - groups])
-            # In a small share, the next growth would undo the factor alone, and other workers would get too little.
+            # Subtract a constant too. A small share would win back with its next growth all that `SHRINK` takes, and
+            # other workers would get too few groups.
             self._share = max(self._base, min(self._share, (wanted.taken + count + left) * SHRINK - MIN_GROWTH / 4))
             self._has_met_end = self._share > self._base
         else:

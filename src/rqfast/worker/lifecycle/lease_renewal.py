@@ -46,7 +46,8 @@ class LeaseRenewer:
         self._transport = transport
         self._slots: dict[Work, Slots] = {}
         self._known_starts: dict[Work, set[Delivery]] = {}
-        # These leases have ended, but the result of their settlement is still on its way.
+        # The messages whose settlement has ended the lease, while its result is still on the way. They are not extended
+        # again.
         self._ended: dict[Work, set[Delivery]] = {}
         self._thread: LoopThread | None = None
         self._watching: asyncio.Task[None] | None = None
@@ -115,7 +116,11 @@ class LeaseRenewer:
         return has_answered
 
     async def _end_expiry(self, work: Work) -> None:
-        """Save the starts of slow handlers. After a crash, their messages would expire like those that were held."""
+        """Save that slow handlers have started, for their messages that have `expires`.
+
+        Otherwise, after a crash, such a message would look as if it had only waited in the worker. It could then expire
+        although a handler has done a part of its work.
+        """
         running = [one for one in work.active.copy() if one.state is State.RUNNING]
         slow = {one for one in running if one.seconds_since_start > WATCH_INTERVAL}
         new: list[Any] = messages_of(list(slow - self._known_starts.get(work, set())))
@@ -126,7 +131,8 @@ class LeaseRenewer:
     async def _extend(self, work: Work, due: list[Delivery]) -> None:
         loop = asyncio.get_running_loop()
         start = loop.time()
-        # Hooks first hear of a held message in `claimed`.
+        # Report extensions only for messages whose handler has started. Hooks would otherwise get `extended` for a
+        # message before they get `claimed`.
         started = {one for one in due if one.has_started}
         lost = await self._source(work).extend([one.message for one in due], work.visibility)
         lost_ids = {id(message) for message in lost}
@@ -136,11 +142,13 @@ class LeaseRenewer:
                 if delivery in started:
                     work.events.extended(delivery, loop.time() - start)
             elif delivery.state in (State.CLAIMED, State.STARTING, State.RUNNING):
-                # In other states, a settlement may have ended the lease, and its result tells.
+                # Only before the handler ends does a refused extension prove that the lease was lost. Later, the
+                # worker's own settlement may have ended the lease, and the result of that settlement decides.
                 delivery.lease_lost = True
                 _on_loop(work, self._slots[work].on_lease_lost, delivery)
             elif work.subscription.inbox is None:
-                # A row also counts as lost while its settlement may still fail.
+                # Rows of user tables are left out. Their extension is refused as soon as a settlement has begun. That
+                # settlement may still fail, and then the lease must be extended again.
                 self._ended[work].add(delivery)
 
     def _due(self, work: Work, fraction: float) -> list[Delivery]:
@@ -160,7 +168,7 @@ class LeaseRenewer:
         if self._clone is None:
             return
         await asyncio.wait((asyncio.create_task(self._clone.close()),), timeout=CLOSE_TIMEOUT)
-        # Tasks are only left if the database does not answer.
+        # Tasks are left only if the database does not answer. Cancel them, or the connections would stay open.
         left = asyncio.all_tasks() - {asyncio.current_task()}
         for task in left:
             task.cancel()

@@ -111,7 +111,7 @@ class RunningWorker:
         if self._error is None:
             self._error = error
             log.error("worker %r is stopping because of an error: %s", self._worker.name, error)
-        # Several tasks may fail together. Calling stop() for each would stop the handlers at once.
+        # Do not call `stop`. Several tasks may fail together, and a second `stop` cancels the handlers without `grace`.
         self._stop.set()
 
     def _count_discarded(self) -> None:
@@ -133,7 +133,8 @@ class RunningWorker:
         finally:
             tasks = await self._shut_down()
         for task in tasks:
-            # Nobody awaits these handlers any more. Without this, asyncio would log a warning for each.
+            # These handlers have ignored their cancellation, and nobody awaits them any more. asyncio would log "Task
+            # was destroyed but it is pending!" for each (CPython 3.11, Lib/asyncio/tasks.py, `Task.__del__`).
             task._log_destroy_pending = False  # type: ignore[attr-defined]
         if self._error is not None:
             raise self._error
@@ -213,7 +214,7 @@ class RunningWorker:
 
     def _overdue(self) -> list[str]:
         overdue = [one for consumer in self.consumers for one in consumer.active.copy() if one.is_overdue]
-        # The first message of a batch has its time limit.
+        # Only the first message of a batch has the call's `time_limit`, so this reports each call once.
         return sorted(one.overdue_text for one in overdue if one.progress.time_limit)
 
     def _make_consumer(self, subscription: Subscription) -> Consumer:

@@ -165,7 +165,7 @@ class InboxSource(MessageSource):
 
     def _on_claim_done(self, future: Future[list[Row]]) -> None:
         if future.cancelled():
-            # The task ends if this was the last claim.
+            # Wake `_send_all`, so that it ends now if this was the last claim, and not after its pause.
             self._timer.poll_now()
 
     def _unclaim_unused(self, rows: list[Row]) -> None:
@@ -174,7 +174,8 @@ class InboxSource(MessageSource):
 
     def _unclaim_in_background(self, rows: Sequence[Row]) -> None:
         for row in rows:
-            # If the lease was lost, there is nothing to unclaim.
+            # Ignore errors, because a lost lease leaves nothing to unclaim. Read the exception all the same, or asyncio
+            # would log it (CPython 3.11, Lib/asyncio/futures.py, `Future.__del__`).
             self.unclaim(row).add_done_callback(lambda done: done.cancelled() or done.exception())
 
     def _on_published(self) -> None:
@@ -199,7 +200,8 @@ class InboxSource(MessageSource):
         """See `MessageSource.nack`. In an exclusive group, the row goes behind those that are due."""
         if self._inbox.exclusive:
             if delay and not self._inbox.has("retry_at"):
-                # Parking would block the other rows of its group. So only this process keeps the delay.
+                # The table has no column for the time of the retry, and parking the row would block the other rows of
+                # its group. So make the row due at once, and let only this process skip it during the delay.
                 self._refused.delay(message.id, delay)
                 self._timer.poll_in(delay)
                 delay = 0.0
@@ -311,7 +313,8 @@ class InboxSource(MessageSource):
         return found
 
     async def drain(self) -> None:
-        # Rows that nobody took are unclaimed in the next iteration of the loop.
+        # `_unclaim_unused` starts its unclaims in the next iteration of the loop. Let it run first, or this method
+        # would return before they are sent.
         await asyncio.sleep(0)
         while self._task is not None:
             await asyncio.wait((self._task,))
@@ -359,7 +362,8 @@ class InboxSource(MessageSource):
             raise
         except Exception as error:
             if isinstance(error, (*REFUSALS, LeaseLost)) and settlements and len(settlements) + len(claims) > 1:
-                # Nothing was applied. Find the settlement that the database refuses.
+                # One settlement has probably made the whole request fail, and nothing was applied. Send them again in
+                # smaller requests, so that only that one gets the error.
                 self._settlements.split(settlements, getattr(error, "statement", ""))
                 self._claims.extendleft(reversed(claims))
             else:
@@ -376,7 +380,8 @@ class InboxSource(MessageSource):
     async def _refreshed(self, rows: list[Row], began: float) -> list[Row]:
         """Extend leases that a slow link has half used up since the monotonic time `began`. Return the rows left."""
         while rows and self._api.download_since(began) and rows[0].remaining() < self._visibility / 2:
-            # If all are lost, the worker must choose the size of its next claim again.
+            # If all these leases are lost, let the claims return nothing, so that the worker can choose a smaller
+            # claim. Repeating the same one could lose them again.
             self.end_wait()
             began, extensions = time.monotonic(), [RowChange(row, EXTEND, self._visibility) for row in rows]
             try:
@@ -410,7 +415,8 @@ class InboxSource(MessageSource):
             except REFUSALS as error:
                 if isinstance(error, Unavailable) or self._refused.is_full:
                     raise
-                # If the table has just changed, this can find another row, which then waits for a moment.
+                # Find the refused row by claiming half as many rows each time. If the table has just changed, this can
+                # blame another row, which is then skipped for a moment.
                 found = await self._find(limit)
                 if not found:
                     raise
@@ -429,7 +435,8 @@ class InboxSource(MessageSource):
         Return the positions of settlements whose lease was lost, and the claimed rows.
         """
         sql = await self._statements()
-        # A clone opens with its first call, and its clock is not set before.
+        # A cloned transport opens only with its first call, and `now` is not the queue's time before that. Open it
+        # first, or the request would compute its times from the wrong clock.
         await self._api.opened()
         if limit and self._api.now() >= self._check_statistics_at:
             await self._check_statistics()

@@ -8,7 +8,8 @@ from typing import Any, NamedTuple
 from ..._core import AHEAD_BYTES, MAX_RUNS, Claim, Lease, event_size, one_per_run
 from ...dispatch.claims.claim_size import ClaimSize
 
-# While batches are full of single messages, one in this many tries whether the groups have more.
+# While each group gives a batch only one message, one claim in this many asks for fewer groups. That shows whether the
+# groups have longer runs by now.
 TRY_EVERY = 8
 
 
@@ -49,7 +50,11 @@ class RunSizes:
         return RunClaim(max(limit, runs), runs, self._depth)
 
     def on_retry(self) -> None:
-        """Undo the last step to fewer groups. Otherwise a failed batch would come again as two."""
+        """Undo the last reduction of the groups in a claim, because a batch is retried.
+
+        Otherwise the groups of the failed batch would no longer fit into one claim, and it would come again as two
+        batches.
+        """
         self._groups = max(self._groups, self._earlier_groups)
 
     def learn(self, claim: Claim, leases: list[Lease[Any]]) -> None:
@@ -64,7 +69,7 @@ class RunSizes:
         if len(leases) < groups * share:
             self._groups = min(self._batch, math.ceil(claim.runs * self._batch / len(leases)))
         elif share < self._depth:
-            # Each run has used up its share, so its group may have more.
+            # Each group has filled its part of the claim, so it may have more messages. Ask for fewer groups next time.
             self._flat_batches += share == 1
             if share > 1 or self._flat_batches % TRY_EVERY == 0:
                 self._earlier_groups = self._groups

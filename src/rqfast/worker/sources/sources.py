@@ -351,7 +351,8 @@ class QueueSource(MessageSource):
         return Message(group, message.raw.encode(), headers=headers, key=message.key)
 
     def unclaim(self, message: Lease[Any]) -> Future[Any]:
-        # A handler has seen it and may have finished steps, so it must not expire any more.
+        # Send an uncounted nack instead of an unclaim. A handler has seen the message and may have finished steps, so
+        # the message must not expire any more.
         return self._api.nack(message, 0.0, None, count=False)
 
     def unclaim_unused(self, message: Lease[Any], delay: float = 0.0) -> Future[Any]:
@@ -392,7 +393,7 @@ class QueueSource(MessageSource):
     def save_step(
         self, message: Lease[Any], name: str, result: Any, publish: Sequence[PublishItem], statements: Sequence[Any]
     ) -> Future[Any]:
-        # The handler may have extended the lease for longer.
+        # Saving a step sets a new end of the lease. Do not shorten a lease that the handler has extended for longer.
         visibility = max(self._visibility, message.remaining())
         if publish or statements:
             return self._api.commit_step(message, name, result, visibility, publish, statements)
