@@ -124,7 +124,7 @@ class RqliteBackend(Backend):
         )
 
     def clone(self) -> RqliteBackend:
-        """The clone has its own connections."""
+        """Return a clone with its own connections."""
         clone = RqliteBackend(*self._arguments)
         clone._client.identity.id = self._client.identity.id
         clone._was_opened = self._was_opened
@@ -133,7 +133,8 @@ class RqliteBackend(Backend):
     async def open(self) -> None:
         if not self._client.is_open:
             self._client.open()
-        # A command waits only a few seconds for a leader. A slow name server must not use them up.
+        # Look up the host names before `open_timeout` starts. A CLI command waits only a few seconds for a leader, and
+        # a slow name server would use them up.
         await wait_for_address(self._client.cluster.seeds, self.timeout)
         await self._setup(self._open_timeout).run([lane.name for lane in self.lanes], is_open=self._was_opened)
         self._was_opened = True
@@ -146,7 +147,7 @@ class RqliteBackend(Backend):
         return QueueSetup(self._client, self.statements, self._options, self._clock, deadline_in(timeout), self._upkeep)
 
     async def find_work(self, filters: list[ClaimFilter]) -> list[WorkFound]:
-        """Ask the leader. If another node answers, waiting claims are only delayed."""
+        """Poll with a weak read. If a former leader answers with old rows, waiting claims are only delayed."""
         now = self._clock.now()
         looks = [self.statements.look(priority, groups) for priority, groups in filters]
         found = await self._client.send_until_answered(

@@ -29,17 +29,18 @@ from .timeouts import SharedTimeouts
 
 R = TypeVar("R")
 
-# Not /db/request, which prepares each statement three times, and commits the rest when one does not prepare.
+# Writes avoid /db/request. It prepares each statement three times, and if one does not prepare, it still commits the
+# others (rqlite v10.2.7: `Store.RORWCount` in store/store.go, `DB.RequestWithContext` in db/db.go).
 EXECUTE = "/db/execute?transaction"
 READ_WEAK = "/db/query?level=weak"
 READ_LINEARIZABLE = "/db/query?level=linearizable"
 # All statements read the same state of the database.
 READ_SNAPSHOT = "/db/query?level=linearizable&transaction"
-# Goes through the Raft log, but needs only the permission to read.
+# A strong read adds an entry to the Raft log, but needs only the permission to read.
 READ_STRONG = "/db/query?level=strong"
 
 REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
-# For the check whether the leader's address is usable.
+# The timeout of the trivial reads that check whether a node is up, or whether an address leads to the leader.
 QUESTION_TIMEOUT = aiohttp.ClientTimeout(total=0.75, connect=0.5)
 # The rate at which a node is expected to read and apply a request.
 BYTES_A_SECOND = 4 << 20
@@ -51,8 +52,9 @@ MAX_ENDPOINTS = 256
 
 
 def _parse(rows: list[list[Any] | None], names: list[str], path: str, reads: Callable[[list[Rows]], R]) -> R:
-    """Return what `reads` makes of the rows. It does not get the identity, which `bind` has asked for."""
-    # Missing rows would look like an empty result, and an applied request like one that was not applied.
+    """Return what `reads` makes of the rows, without those of the statement that `Identity.bind` has added."""
+    # A reply that lacks the rows of a statement must not pass for an empty result. When the client reads the results of
+    # a request after a lost reply, an applied request would look as if it was not applied.
     if len(rows) == len(names) and (not path.startswith("/db/query") or None not in rows):
         try:
             return reads([found or [] for found, name in zip(rows, names, strict=True) if name != NAME])
@@ -216,7 +218,8 @@ class RqliteClient:
         except Exception as error:
             result = classify_exception(error, node, is_written=post.peer is not None)
         if isinstance(result.error, ConfigError) and node not in self.cluster.seeds:
-            # The user did not choose this address, and the ones in the URL may work.
+            # The client has discovered this address itself. A problem with TLS or the credentials there must not fail
+            # the call, because the addresses in the user's URL may work.
             return SendResult(ReplyKind.NOT_APPLIED, result.text, unreachable=True)
         return result
 
@@ -227,7 +230,8 @@ class RqliteClient:
             self._connector.is_working = result.kind is ReplyKind.APPLIED
         if result.leader:
             self.cluster.lost(node)
-            # Any other address must pass the checks of a lookup first.
+            # Follow a redirect only to an address in the user's URL. Any other address may lead to another database, so
+            # a lookup of the leader must check it first.
             if self.identity.is_named(self.cluster.address(result.leader)):
                 self.cluster.redirected(result.leader)
             self.leaders.pointed_away()
@@ -285,7 +289,9 @@ class RqliteClient:
                     except MalformedReply as error:
                         result = SendResult(ReplyKind.UNKNOWN, str(error))
                 if path == READ_WEAK and isinstance(result.error, SchemaError | StatementError):
-                    # A new leader may not have applied its log yet. A linearizable read waits for that.
+                    # A weak read can miss a table, because a new leader may not have applied its whole log yet. A
+                    # linearizable read waits for that (rqlite v10.2.7, store/store.go,
+                    # `Store.waitForLinearizableRead`).
                     path = READ_LINEARIZABLE
                     continue
                 if result.error is not None or result.is_too_large:

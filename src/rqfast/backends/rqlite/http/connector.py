@@ -23,12 +23,13 @@ from yarl import URL
 from ....call_future import cancel_tasks
 from .host_names import Address, HostName, host_name
 
-# Seconds that a new client gives a lookup before it uses the last answer. The name may mean another database by now,
-# and only a client that knows its identity would notice that.
+# Seconds that a new client waits for a DNS lookup before it uses the cached addresses. Those may lead to another
+# database, and a client can notice that only once it knows the identity of its own.
 FRESH_ANSWER_WAIT = 0.25
 # Seconds between lookups while requests fail or get no reply.
 LOOKUP_INTERVAL = 1.0
-# Windows tries a closed port several times, and reports the refusal only after two seconds.
+# Seconds to connect. Windows tries a closed port several times, and reports the refusal only after two seconds. With a
+# shorter timeout, a stopped node would look like one that does not answer.
 CONNECT_TIMEOUT = 3.0
 # A connection is not used again after this many idle seconds, because a proxy may be about to close it.
 KEEP_ALIVE = 30.0
@@ -133,7 +134,10 @@ def _peer(address: Address) -> str:
 
 
 def _still_has(url: URL, peer: str) -> bool:
-    """Return whether a node still has this address. Retries would keep a connection to its successor alive forever."""
+    """Return whether a node's name still resolves to this IP address.
+
+    If another machine has taken over the old address, retries would keep the connection to it alive forever.
+    """
     addresses = ask_again(str(url))
     return not addresses or peer in addresses
 

@@ -149,10 +149,12 @@ class Copies:
             return None
         node, now = leader or self.node, self._now()
         if any(post.node == node and post.peer is None for post in self.posts.values()):
-            # It still connects, which has its own timeout. More handshakes would only slow each other down.
+            # An earlier copy is still connecting to this node, under its own timeout. Delay the next copy, because more
+            # handshakes would only slow each other down.
             self.again_at = max(self.again_at, now + ASK_EVERY)
         is_elsewhere = all(post.node != node for post in self.posts.values())
-        # Without discovery, the other node is only a guess. It is not worth a second upload next to the first.
+        # Without discovery, the other node is only the next address in the URL, not a known leader. That guess is not
+        # worth a second upload while the first may still be running.
         has_other_way = is_elsewhere and (self._client.cluster.discover or now >= self._arrives_at + SILENCE_TIMEOUT)
         if not (self._has_new_address(node) or has_other_way or now >= self.again_at):
             return None
@@ -160,7 +162,10 @@ class Copies:
         return node
 
     def _has_new_address(self, node: str) -> bool:
-        """Return True once if the node's name leads elsewhere now. Some name servers change each answer."""
+        """Return True if the node's name has got a new IP address during the silence.
+
+        This happens only once for each node. Some name servers change every answer, and each change would cost a copy.
+        """
         if self._now() < self._arrives_at + SILENCE_TIMEOUT:
             return False
         addresses = ask_again(node)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from collections import deque
 
-# A smaller or shorter reply says more about a lost packet or a stall than about the link.
+# Replies below this size or duration are ignored. They say more about a lost packet or a stall than about the link.
 MIN_BYTES, MIN_SECONDS = 16_000, 0.25
 # A link that carries this many bytes a second is not slow, however large the reply.
 FAST_RATE = 2e6
-# More requests are never in flight together.
+# How many slow replies are remembered. A client never has more numbered requests than this in flight.
 KEPT = 8
 
 
@@ -25,7 +25,7 @@ class SlowDownloads:
             self._replies.append((time.monotonic(), seconds))
 
     def longest_since(self, moment: float) -> float:
-        """Return the seconds of the longest one that has ended after this monotonic time, or 0."""
+        """Return the seconds of the longest slow reply that has ended after this monotonic time, or 0."""
         if not self._replies or self._replies[-1][0] <= moment:
             return 0.0
         return max(seconds for ended_at, seconds in self._replies if ended_at > moment)

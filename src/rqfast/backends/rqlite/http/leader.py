@@ -178,7 +178,8 @@ class LeaderFinder:
                 if reply.status in (401, 403):
                     return await self._ask_by_query(node, suspect)
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
-            # A quick lookup ends before Windows reports a refusal.
+            # On Windows, a quick lookup times out before a closed port is reported as refused. That timeout must not
+            # replace an earlier "connection refused" in error messages.
             if not (form == QUICK_LOOKUP and isinstance(error, TimeoutError) and self._errors.get(node) == REFUSED):
                 self._record_error(node, describe_error(error), tls_error(error, node))
             return None
@@ -220,7 +221,8 @@ class LeaderFinder:
         before = len(self._unusable)
         leader = await self._way_to(named, node, suspect)
         if leader is not None:
-            # A leader whose address does not work yet may only be starting.
+            # If the leader's address has just proved unusable, check it again soon, because the leader may only be
+            # starting. Otherwise, another node would forward all requests for ADDRESS_TTL seconds.
             self._ask_again_in(ADDRESS_TTL if len(self._unusable) <= before else FULL_LOOKUP[1])
         return leader
 
@@ -280,9 +282,10 @@ class LeaderFinder:
     async def _trouble_with(self, leader: str, node: str) -> str:
         """Return why this client cannot use the address that `node` gave for the leader, "" if it can."""
         if leader not in self._cluster.nodes:
-            # Never send credentials there.
+            # Do not even probe an address that nobody has listed, because each request contains the credentials.
             return "neither the URL nor a node lists it"
-        # A known address stays in use if its node is only slow.
+        # An address from the URL, or one that has passed before, stays in use if the check of its identity times out.
+        # Its node may only be slow.
         is_known = self._client.identity.is_named(leader) or leader in self._checked
         until = asyncio.get_running_loop().time() + (QUICK_LOOKUP if is_known else FULL_LOOKUP)[1]
         checking = asyncio.create_task(self._client.identity.may_lead(leader, node))
@@ -310,7 +313,7 @@ class LeaderFinder:
     async def _refresh_addresses(self, nodes: list[str], suspect: str | None) -> None:
         others = [node for node in self._nodes if node not in nodes and node != suspect]
         is_told = await self._try_lookup(nodes, suspect) or await self._try_lookup(others, suspect)
-        # This also answers a redirect that came during the lookup.
+        # If a redirect during this lookup has asked for a refresh (`pointed_away`), this lookup counts as that refresh.
         self._ask_again_in(ADDRESS_TTL if is_told else FULL_LOOKUP[1])
 
     def _ask_again_in(self, seconds: float) -> None:
@@ -328,10 +331,10 @@ class LeaderFinder:
         self._refresh_in_background(list(self._nodes) if leader is None else [leader], None)
 
     async def _try_lookup(self, nodes: list[str], suspect: str | None) -> bool:
-        """True if a node names a leader."""
+        """Return True if one of the nodes names a leader."""
 
         async def ask(node: str) -> str | None:
-            # Requests report wrong credentials to their callers.
+            # No caller waits for this background lookup. If the credentials are wrong, the next request reports that.
             with contextlib.suppress(RqfastError):
                 return await self._ask_node(node, suspect, FULL_LOOKUP)
             return None

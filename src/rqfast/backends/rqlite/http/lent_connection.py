@@ -47,7 +47,10 @@ def can_lend() -> bool:
 
 
 class _NoFlowControl:
-    """What aiohttp's parser needs of a protocol. A thread that blocks reads only when it wants more."""
+    """A stand-in for the protocol on which aiohttp's `StreamReader` pauses and resumes reading.
+
+    A blocking thread needs no flow control, because it reads only when it wants more.
+    """
 
     _reading_paused = False
 
@@ -115,7 +118,7 @@ class LentConnection:
     def _exchange(self, post: LentPost, body: bytes, poll: Any, on_late: Callable[[], bool]) -> HttpReply:
         if self._is_closed:
             raise aiohttp.ServerDisconnectedError
-        # A small request fits into the system's buffer, so this does not wait.
+        # The socket is non-blocking, but only small requests come here, and they fit into the system's buffer.
         self.socket.sendall(self.endpoint.encode(body))
         self.used_at = head_at = time.monotonic()
         self._late_at = head_at + LATE
@@ -126,7 +129,8 @@ class LentConnection:
                 self._parser.feed_eof()
                 continue
             for found in self._parser.feed_data(data)[0]:
-                # A second reply must not be taken for that of the next request.
+                # Do not use the connection again if the server will close it, or has sent a second reply. That reply
+                # could be taken for the reply to the next request.
                 if response is not None or found[0].should_close:
                     self._is_spent = True
                 # A proxy may send interim replies, such as "100 Continue".
@@ -134,7 +138,8 @@ class LentConnection:
                     response, head_at = found, time.monotonic()
                     check_encoding(found[0].headers)
             if response is not None:
-                # The parser also keeps a Ctrl-C here, if that has interrupted the body.
+                # If Ctrl-C interrupts the parser in the body, aiohttp stores the KeyboardInterrupt here like any other
+                # error (aiohttp 3.14, _http_parser.pyx, `cb_on_body`).
                 if error := response[1].exception():
                     raise error
                 post.received += len(data)
@@ -170,7 +175,8 @@ class LentConnection:
     def close(self) -> None:
         """Close it, or wake the sending thread to do so. Its file descriptor must not be reused under that thread."""
         with suppress(OSError):
-            # The method of SSLSocket would also turn off the encryption.
+            # `SSLSocket.shutdown` also turns off the encryption (CPython 3.11, Lib/ssl.py). A thread that is about to
+            # send would then send its request in plain text, so call the method of the base class.
             socket.socket.shutdown(self.socket, socket.SHUT_RD)
         self._is_closed = True
         self._close_if_unused()
@@ -222,7 +228,8 @@ async def borrow(endpoint: Endpoint) -> LentConnection | None:
     connection = await connector.connect(endpoint.request, [], REQUEST_TIMEOUT)
     if context := connection.transport and connection.transport.get_extra_info("sslcontext"):
         connection.release()
-        # Other contexts, such as truststore's, check the certificate in a way that needs a blocking handshake.
+        # An SSL context from outside the standard library, such as truststore's, checks the certificate in a way that
+        # needs a blocking handshake. That would block the event loop.
         if type(context).__module__ != "ssl":
             return None
         # asyncio keeps the state of TLS to itself. So the thread gets a plain connection with a handshake of its own.

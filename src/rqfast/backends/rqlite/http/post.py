@@ -23,7 +23,8 @@ from .send_queue import abort, unsent_bytes
 if TYPE_CHECKING:
     from aiohttp.http import RawResponseMessage
 
-# Fewer bytes are no progress. Another copy would overtake a transfer that only trickles.
+# A transfer counts as progress only after this many bytes. Otherwise, a connection that only trickles would keep the
+# client from sending a faster copy of the request.
 MIN_PROGRESS = 1000
 
 
@@ -41,7 +42,8 @@ def invalid_http(error: aiohttp.http.HttpProcessingError) -> aiohttp.ClientPaylo
 
 
 def http_reply(node: str, status: int, headers: Mapping[str, str], body: bytes) -> HttpReply:
-    # rqlite sends its version with every reply, even with errors.
+    # rqlite sends its version with every reply, even with errors, so a reply without it comes from another server
+    # (rqlite v10.2.7, http/service.go, `Service.addBuildVersion`).
     return HttpReply(status, headers.get("Location", ""), body, node, "X-Rqlite-Version" in headers)
 
 
@@ -85,13 +87,14 @@ class Post:
         self.peer: str | None = None
         self.connected_at: float = math.inf
         self.received: int = 0
-        # The bytes that were received and that were unsent at the last progress.
+        # The counts of received and of unsent bytes when `has_moved` last saw progress.
         self._mark: tuple[int, int] | None = None
         self._head_at = math.inf
         self._body = body
         self._timeout = timeout
         self._connection: Connection | None = None
-        # The request behind this one gets the connection when this one is closed, and waits for that `_turn`.
+        # `_next` is the request that is pipelined behind this one. It waits for its `_turn`, which `close` sets, before
+        # it reads from the shared connection.
         self._next: Post | None = None
         self._turn: asyncio.Event | None = None
         self._response: tuple[RawResponseMessage, aiohttp.StreamReader] | None = None
@@ -107,7 +110,9 @@ class Post:
         if (unsent := self._unsent()) is None:
             return False
         self._mark = self._mark or (0, unsent)
-        # With TLS, a buffer in between is hidden. So the number also rises when the system takes more.
+        # With TLS, asyncio does not count the buffer of the underlying transport (CPython 3.11,
+        # Lib/asyncio/sslproto.py, `SSLProtocol._get_write_buffer_size`). So `unsent` rises when the system takes bytes
+        # from that buffer, and a change in either direction is progress.
         if self.received - self._mark[0] + abs(unsent - self._mark[1]) < MIN_PROGRESS:
             return False
         self._mark = self.received, unsent
@@ -131,7 +136,8 @@ class Post:
             await self._turn.wait()
         message = await self._read(self._connection)
         if self.is_piped and message.code != 200:
-            # A proxy may have mangled the request. A copy on its own connection gets the true answer.
+            # A proxy that cannot handle pipelining may have mangled the request, so its error status proves nothing.
+            # Count the reply as lost. A copy on its own connection gets the true answer.
             raise aiohttp.ClientPayloadError(f"HTTP {message.code} for a pipelined request")
         self._reply = http_reply(self.node, message.code, message.headers, b"".join(self._pieces))
         self._reply.seconds = time.monotonic() - self._head_at
@@ -156,7 +162,9 @@ class Post:
         except aiohttp.http.HttpProcessingError as error:
             raise invalid_http(error) from error
         except RuntimeError as error:
-            # After a garbled chunk, aiohttp closes the connection, and the reader of the body learns only that.
+            # After a garbled chunk, aiohttp closes the connection but does not pass the error to the body's reader,
+            # which raises a plain RuntimeError (aiohttp 3.14: `ResponseHandler.data_received` in client_proto.py,
+            # `StreamReader._wait` in streams.py).
             if protocol.transport is not None:
                 raise
             raise aiohttp.ClientPayloadError("the connection ended inside the body of the reply") from error
@@ -177,9 +185,11 @@ class Post:
         if protocol is None or transport is None or transport.is_closing():
             raise aiohttp.ServerDisconnectedError
         if not self.is_piped:
-            # This makes a new parser, which would lose a reply that has begun.
+            # `set_response_params` replaces the connection's parser (aiohttp 3.14, client_proto.py). For a pipelined
+            # request, that would lose the part of the earlier reply that has arrived.
             protocol.set_response_params(read_until_eof=True, auto_decompress=False)
-        # Before the write, after which another thread may keep the GIL. The round trip would look too short.
+        # `on_written` notes the time of sending, so call it before the write. The write releases the GIL, and if
+        # another thread then keeps it, the measured round trip would be too short.
         if self.on_written is not None:
             self.on_written(self)
         self.peer, self.connected_at = peer_of(transport), endpoint.connector.opened_at.get(protocol, math.inf)
@@ -197,7 +207,8 @@ class Post:
             if self._reply is not None and self._response is not None and not self._response[0].should_close:
                 return
         transport = connection.transport
-        # A node may refuse a large request before it has read all of it.
+        # A node may refuse a large request before it has read all of it. The rest is then still in the write buffer,
+        # and the connection must not go back to the pool.
         if transport is not None and not connection.closed:
             if self._reply is not None and following is None and not transport.get_write_buffer_size():
                 connection.release()

@@ -125,7 +125,8 @@ class Repeatable:
         if not probe.is_answered:
             copies.again_at = self._now()
         elif not was_up and any(one.connected_at < self._began <= probe.connected_at for one in copies.posts.values()):
-            # A reply on a new connection does not show that the old one still works.
+            # The node has answered the probe on a new connection. The first copy went out on an older one, which may be
+            # dead, so send the second copy sooner.
             copies.again_at = min(copies.again_at, self._since + self.again_after / 2)
 
     def _on_wait(self, node: str | None) -> None:
@@ -143,14 +144,16 @@ class Repeatable:
         if not copies.is_moving():
             self._end_stall()
         elif len(arriving := copies.receiving()) > 1:
-            # The replies would share a slow link. Keep that of the last copy, because the others may have stalled.
+            # Several copies are receiving their replies, which would compete for a slow link. Keep only the newest of
+            # these copies, because the older ones may have stalled.
             copies.drop(arriving[:-1])
 
     def _end_stall(self) -> None:
         """Add an entry to the Raft log if a linearizable read is late.
 
         Such a read waits until the database has applied the last entry. The entry of a node that joins or leaves never
-        reaches the database, so an idle cluster would answer none of these reads until its next write.
+        reaches the database, so an idle cluster would answer none of these reads until its next write. See rqlite
+        v10.2.7, store/store.go, `Store.waitForLinearizableRead` and `Store.fsmApply`.
         """
         is_late = self._now() >= self._since + (FIRST_PATIENCE if self.may_be_slow else self.again_after)
         if self._entry is None and is_late and "=linearizable" in self.path:

@@ -31,7 +31,8 @@ from ....errors import (
     is_users_statement,
 )
 
-# A node says this before it forwards anything.
+# A node returns this error before it forwards anything (rqlite v10.2.7, proxy/proxy.go, `Proxy.Execute`). So unlike the
+# errors below, it proves that nothing was applied even if the request may be forwarded.
 _NO_LEADER = "leader not found"
 _NOT_APPLIED = (
     "not leader",
@@ -41,10 +42,11 @@ _NOT_APPLIED = (
     "timed out enqueuing operation",
     "pool get: dial tcp",
 )
-# The node disconnected in the handshake, as it does on shutdown.
+# These TLS errors mean that the node disconnected in the handshake, as it does on shutdown. They are no sign of a wrong
+# configuration, so the request is sent again.
 _TLS_CUT = (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError)
 REFUSED = "connection refused"
-# A proxy's error page says no more than its title.
+# Error messages quote only the title of a proxy's HTML page, because the rest says no more.
 _HTML_TITLE = re.compile(r"<title>([^<]+)</title>", re.IGNORECASE)
 _ERRNO = re.compile(r"\[Errno (\d+)\]")
 _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "UNKNOWN_PROTOCOL", "PACKET_LENGTH_TOO_LONG", "RECORD_LAYER_FAILURE")
@@ -60,13 +62,14 @@ _NODE_LOCAL_ERRORS = (
     "attempt to write a readonly database",
     "database is locked",
     "out of memory",
-    # Shutdown.
+    # The errors of a node that is shutting down.
     "sql: database is closed",
     "sql: connection is already closed",
     "driver: bad connection",
 )
 
-# A deferred constraint is checked by the commit, which then rolls everything back.
+# A deferred foreign key fails in the commit, which rolls everything back. rqlite reports that as an error of the whole
+# request, not of a statement (rqlite v10.2.7, db/db.go, `DB.executeWithConn`).
 _REFUSED_BY_COMMIT = "FOREIGN KEY constraint failed"
 
 # The statement that ties a request to the one before it.
@@ -92,7 +95,8 @@ class ReplyKind(enum.Enum):
     NUMBER_REFUSED = "number refused"
     # The request that it follows was not applied by then. A later copy may succeed.
     EARLY = "early"
-    # The statement of a lone call does not handle this case, and has changed nothing. The full form does.
+    # The request used the short statement for a lone call, which does not handle this case and has changed nothing. The
+    # next copy needs the full statements.
     UNUSUAL = "unusual"
     # This copy was not applied and never will be.
     NOT_APPLIED = "not applied"
@@ -165,7 +169,8 @@ def classify_reply(reply: HttpReply, statements: list[str], lane_table: str, for
     plain = tls_required_error(reply.body, reply.node) if reply.status == 400 else None
     if plain is not None:
         return _fatal(plain)
-    # A load balancer may send such a status too, although the node applied the request.
+    # A 4xx status is final only if it comes from rqlite. A load balancer may send one although the node has applied the
+    # request.
     if reply.by_rqlite and (400 <= reply.status < 500 or "SQL rewrite: panic" in text):
         return _fatal(StatementError(f"{reply.node} refused the request: {reply.status} {text}", text))
     if _was_not_logged(text, forwards):
@@ -177,7 +182,8 @@ def _was_not_logged(text: str, forwards: bool) -> bool:
     """Return whether an error proves that a request is not in the log.
 
     Since rqlite v10, a follower forwards a write again if its connection to the leader breaks (rqlite#2585). It reports
-    only the second answer, although the leader may have committed the first copy.
+    only the second answer, although the leader may have committed the first copy. See rqlite v10.2.7,
+    cluster/client.go, `Client.retry`.
     """
     return _NO_LEADER in text or (not forwards and any(known in text for known in _NOT_APPLIED))
 
@@ -206,15 +212,17 @@ def _of_slots(errors: list[tuple[int, str]], node: str, statements: list[str], l
         return SendResult(ReplyKind.NUMBER_REFUSED, text)
     if name == FOLLOW and text == f"NOT NULL constraint failed: {lane_table}.at":
         return SendResult(ReplyKind.EARLY, text)
-    # The restore of an older backup removes the procedures. If more is missing, the full form reports it.
+    # The statement of a lone call writes to a view, which is missing after the restore of an older backup. Fall back to
+    # the full statements. If a real table is missing too, they report it.
     if len(statements) == 1 and name.startswith("lone_") and (text == UNUSUAL or text.startswith("no such table")):
         return SendResult(ReplyKind.UNUSUAL, text)
     if text.startswith(_NODE_LOCAL_ERRORS):
         return SendResult(ReplyKind.UNKNOWN, text)
     if refusal and name in GUARDS:
         return _fatal(DuplicateMessage() if name == "dedup_guard" else TransactionRefused())
-    # A statement that fails rolls back the request. But if it has a RETURNING, servers before v9.4.2 commit the other
-    # statements. Never treat this as a success.
+    # A statement that fails rolls back the request. But if it has a RETURNING, rqlite before v9.4.2 commits the other
+    # statements (rqlite v8.43.4, db/db.go, `DB.executeStmtWithConn`). The error must then not claim that nothing was
+    # applied.
     is_partial = name in RETURNING and len(statements) > 1
     became = "the call may have taken effect in part" if is_partial else "nothing was applied"
     if any(known in text for known in _SCHEMA) and not is_users_statement(name):
@@ -242,7 +250,8 @@ def describe_error(error: BaseException) -> str:
         cause = error.os_error
         if isinstance(cause, ConnectionRefusedError):
             return REFUSED
-        # If a name has several addresses, asyncio joins their errors in a text.
+        # If a name has several addresses, asyncio joins their errors into the text of one OSError without an errno
+        # (CPython 3.11, Lib/asyncio/base_events.py, `BaseEventLoop.create_connection`).
         numbers = {cause.errno} if cause.errno else {int(n) for n in _ERRNO.findall(str(cause))}
         number = numbers.pop() if len(numbers) == 1 else None
         if number is not None and number in errno.errorcode and not isinstance(cause, socket.gaierror):
@@ -282,7 +291,8 @@ def tls_error(error: BaseException, node: str) -> ConfigError | None:
             f"{node} requires a valid client certificate ({reason}); pass ssl= with one "
             "(context.load_cert_chain(certificate, key))"
         )
-    # On an open connection, the error may come after the server has read the request.
+    # These reasons show a server without TLS only while connecting. On an open connection, they may come after the
+    # server has read the request, which may then be applied.
     if reason in _NO_TLS and isinstance(error, aiohttp.ClientConnectorError):
         return ConfigError(f"{node} does not use TLS ({reason}), but the URL says https")
     if isinstance(error, aiohttp.ClientSSLError):

@@ -32,7 +32,8 @@ from .window import Flight, Window
 
 # Seconds between two copies to the same node. The time doubles with each.
 FIRST_PATIENCE, LONGEST_PATIENCE = 2.0, 8.0
-# With fewer settlements and claims, compiling their statements takes most of the time.
+# A request with settlements or claims counts as costly if it has fewer rows than this. The node then spends most of the
+# time on compiling the statements.
 MANY_ROWS = 256
 # An upload without visible progress gets its second copy after this part of `timeout`, at the latest.
 LAST_CHANCE = 0.8
@@ -53,7 +54,8 @@ class Exchange:
         self._flight = Flight(self._state, self._changed.set, batch.new_rows < batch.rows < MANY_ROWS)
         self._needs_line_objects = False
         self._taken_over: Program | None = None
-        # From then on, a large request is withdrawn for smaller ones instead of being repeated.
+        # After this time on the loop's clock, a large request is not sent again. It is withdrawn, and its calls go into
+        # smaller requests.
         self._slow_at = math.inf
         self._pause = FIRST_PAUSE
         # The node of the last result.
@@ -71,7 +73,8 @@ class Exchange:
         return SLOW_LINK if self._copies.is_moving() else self._error
 
     def seconds_still(self, batch: Batch) -> float:
-        # Repeated uploads and endless replies must not keep a call waiting. Only claims need long replies.
+        # Progress on the link extends the deadlines of the callers, which must not go on forever. So uploads stop
+        # counting after too many copies. A download counts only for claims, because only they need long replies.
         if self._state.times(Event.OPENED) > MAX_COPIES:
             return math.inf
         reads_results = self._state.has_seen(Event.NUMBER_USED)
@@ -87,7 +90,8 @@ class Exchange:
 
     def end(self) -> None:
         flight, lane = self._flight, self._lane
-        # A hub cannot skip a number.
+        # Keep the next request from reusing this number, even if this request was not applied. But a hub cannot skip
+        # numbers. So with a hub, the number stays free unless another request has followed it.
         if flight.lane == lane.name and (flight.is_followed or self._hub.path is None):
             lane.spent = max(lane.spent, flight.number)
         lane.is_free = True
@@ -117,7 +121,8 @@ class Exchange:
         try:
             reply = await self._send_in_turn(batch)
         except asyncio.CancelledError:
-            # The next batch must not take the results of this one for its own.
+            # A copy of this request may still be applied. Rename the lane, or the next batch could get the same number
+            # and take the results of this batch for its own.
             self._lane.rotate()
             raise
         except Exception as error:
@@ -131,10 +136,13 @@ class Exchange:
         return reply
 
     def _is_for_callers(self, error: Exception) -> bool:
-        """Note the error that ends a request. Return False to send its calls again, and raise if it may be untrue."""
+        """Note the error that ends a request. Return True if its callers get it, False if their calls are sent again.
+
+        Raise OutcomeUnknown if the error says that nothing was applied, although an earlier copy may have been.
+        """
         state = self._state
         if _was_rolled_back(error) or isinstance(error, RequestTooLarge):
-            # Any later copy fails too, or finds its number used up.
+            # These errors are final. A copy that is still on its way fails too, or finds its number used up.
             state.on(Event.GIVEN_UP)
             return True
         self._lane.rotate()
@@ -149,7 +157,8 @@ class Exchange:
             return True
         state.on(Event.GIVEN_UP)
         if self._needs_line_objects and isinstance(error, SchemaError):
-            return False  # A restore has removed them. The next request creates them again.
+            # A restore has removed the objects of sql/queue/lines.sql. The next request creates them again.
+            return False
         return not (state.has_seen(Event.ABANDONED) and isinstance(error, Unavailable))
 
     async def _send_in_turn(self, batch: Batch) -> Reply | None:
@@ -189,7 +198,8 @@ class Exchange:
             self._note_failed_copy()
             self._start_clock(batch)
         if self._copies.posts:
-            # The time behind another request on its connection is no sign of trouble.
+            # A pipelined copy cannot be answered before the request ahead of it. Do not count that wait as silence, or
+            # a healthy request would be sent again.
             silence = max(0.0, time.monotonic() - flight.began_at)
             if not self._state.has_seen(Event.ABANDONED):
                 self._expect_reply(self._now() - silence, flight.body)
@@ -198,7 +208,7 @@ class Exchange:
         return program
 
     def _send_early(self, batch: Batch, program: Program, node: str) -> Program | None:
-        """Send a copy that needs the request before it. Return None if the batch must be split instead."""
+        """Send a copy while earlier requests are still in flight. Return None if the batch must be split instead."""
         body, names = self._encode(program)
         if not self._flight.body and not self._measure(batch, len(body)):
             return None
@@ -257,7 +267,8 @@ class Exchange:
     async def _find_leader(self) -> str | None:
         """Return the node for the next copy, or None if the request needs none any more."""
         node = None
-        # Check again after each wait, because the callers may have got the error that nothing was applied.
+        # During each wait, the callers may time out with the error that nothing was applied. A copy that is sent after
+        # that would make the error untrue, so check again.
         while not self._state.needs_no_copy:
             if node is not None:
                 return node
@@ -341,7 +352,8 @@ class Exchange:
                 if replies is not None:
                     return True, replies[0]
                 self._state.on(Event.ROWS_MISSING)
-            # The same rows must not cross the link twice at once.
+            # Stop the copies that are downloading a reply. The read below fetches the same rows, and both would compete
+            # for the link.
             self._drop(self._copies.receiving())
             replies = await read_results(self._client, program, MAX_WAIT)
         except MalformedReply as garbled:
@@ -385,7 +397,8 @@ class Exchange:
 
     def _next_program(self, batch: Batch) -> Program:
         lane, window = self._lane, self._window
-        # If a proxy drops a request of a shared connection, the replies shift. So each must show its own number.
+        # If a proxy drops one of several pipelined requests, each later reply is matched to the wrong request. To
+        # detect that, they all get different numbers and the general statements, whose reply contains the number.
         is_shared = not window.is_first(self._flight) and window.follows_large(self._flight)
         number = (max(lane.spent, window.highest_number) if is_shared else lane.spent) + 1
         request = self._request(batch, lane.texts, number)
@@ -402,7 +415,8 @@ class Exchange:
         if state.may_be_applied and self._now() >= self._slow_at:
             state.on(Event.SLOW)
         if state.is_withdrawn:
-            # It skips the number, or the next request would take it for the one that it follows.
+            # The empty request skips the number of the withdrawn one. If it took that number, the request behind it
+            # would see its predecessor as applied, and would be applied out of order.
             number += 1
             program = merge(lane.texts, [Request(lane.name, number)])
         elif state.has_seen(Event.UNUSUAL):
@@ -413,13 +427,14 @@ class Exchange:
     def _measure(self, batch: Batch, body: int) -> bool:
         """Note the size of a request before its first copy. Return False if it must be split instead."""
         fits = body <= MIN_BODY // 2 or not batch.is_splittable or self._size.fits(batch.size, body)
-        # If a hub may still apply it, it keeps its number.
+        # A request that a hub may still apply cannot be split. It must be sent whole under the same number, or its
+        # calls could be applied twice.
         if fits or body <= MIN_BODY or self._state.may_be_applied:
             self._flight.body = body
         return self._flight.body > 0
 
     def _start_clock(self, batch: Batch) -> None:
-        """Give a large request a limited time, now that it waits for no other."""
+        """Set the time after which a large request counts as slow. Call it once no other request is ahead of it."""
         if self._flight.body > MIN_BODY and batch.is_splittable:
             self._slow_at = self._now() + self._size.slow
 
@@ -439,7 +454,8 @@ class Exchange:
 
     def _on_written(self, post: Post) -> None:
         if self._state.needs_no_copy:
-            # While this copy was connecting, its callers got the error that nothing was applied.
+            # While this copy was connecting, its callers got the error that nothing was applied. Writing the copy would
+            # make that error untrue.
             raise ConnectionAbortedError("the request was withdrawn")
         self._state.on(Event.OPENED)
         if len(self._copies.posts) <= 1:

@@ -22,7 +22,8 @@ from .lane_reads import read_lane_numbers
 
 # The database deletes a lane's row after an idle day. Register a new one long before that.
 MAX_IDLE = 6 * 3600.0
-# After this many seconds, a missing row no longer proves that a request was not applied.
+# A missing lane row proves that a request was not applied, but only for this many seconds after the last write. Later,
+# the database may have applied the request and then deleted the row as idle.
 MAX_DOUBT = 23 * 3600.0
 
 
@@ -76,7 +77,8 @@ class Lane:
         """Return the program of a request, and whether it relies on the objects of sql/queue/lines.sql."""
         texts, had_objects = self.texts, self.texts.has_line_objects
         program = merge(texts, [request]) if is_general else shortest_program(texts, request, now)
-        # The requests behind this one rely on the objects too, unless an error comes.
+        # Building a program that uses these objects clears `has_line_objects` until its reply comes. Restore the flag,
+        # or the requests behind this one would all create the objects again. An error clears it in `Exchange`.
         needs_objects, texts.has_line_objects = had_objects and not texts.has_line_objects, had_objects
         return program, needs_objects
 
@@ -84,7 +86,8 @@ class Lane:
         """Return the body of a copy and the names of its statements. It needs the lane and number that it `follows`."""
         if follows is None and number == self.number + 1:
             return encode_program(program.statements(self.clock.now())), program.names
-        # If the statement of a lone call failed, v8 would still commit `lane_follow` before it.
+        # The short statement of a lone call fails in each unusual case. If it has a RETURNING, rqlite before v9.4.2
+        # would still commit the `lane_follow` before it (see `_of_slots` in http/replies.py). So use the full form.
         program = program.full_form()
         statements = program.statements(self.clock.now())
         follow = [self.statements.queue[FOLLOW], self.name, self.number, number, *(follows or (self.name, self.number))]
@@ -95,8 +98,9 @@ class Lane:
         found = (await read_lane_numbers(self.client, self.statements, [self.name], MAX_WAIT)).get(self.name)
         if found == number + 1:
             return True
-        # If the row takes the request or has just taken it, another database refused it: a stray node behind the same
-        # load balancer. A copy may still arrive, so it must be sent again with the same number.
+        # If the row has the number before the request or that of the request, the refusal came from another database: a
+        # stray node behind the same load balancer. A copy may still arrive here, so the request must keep its lane and
+        # number, or it could be applied twice. tests/fault/test_stray_node.py shows this.
         if found not in (self.number, number):
             if asyncio.get_running_loop().time() - self._written_at > MAX_DOUBT:
                 raise SchemaError("the database has forgotten this client, which it does after a day without requests")

@@ -7,27 +7,33 @@ import math
 MAX_IN_FLIGHT = 8
 # The round trip divided by these seconds is the number of requests in flight. Two are always allowed.
 SECONDS_A_REQUEST = 0.007
-# The least time after a costly request, in seconds. If its reply comes sooner, one larger request is faster than two.
+# The least seconds between a costly request (see `Flight`) and the next one. If the reply comes sooner, the calls that
+# have arrived meanwhile share one request, which is faster than two.
 COSTLY_GAP = 0.01
 # A larger body takes noticeable time to send and to parse, so the next request could overtake it.
 LARGE = 16_000
-# The work that waits behind the first request lasts for this many round trips. One would leave no room for delays.
+# Large requests are sent until those behind the first keep the link busy for this many round trips. Exactly one round
+# trip would leave the link idle after any delay.
 TRIPS_OF_WORK = 1.25
-# If a large request takes longer, in seconds, the bandwidth is probably the limit. Two connections would share it.
+# If a large request takes more seconds than this, bandwidth is probably the limit. The next request then uses the same
+# connection, because a second one would only take half of the bandwidth.
 MAX_SIDE_BY_SIDE = 0.3
 # The bytes a second that a link is assumed to carry until it is measured.
 FIRST_RATE = 25e6
-# Until then, nothing follows this many bytes. On a slow link, each later call would wait for them.
+# Until the link is measured, no request follows this many bytes in flight. If the link is slow, each later call would
+# have to wait for all of them.
 FIRST_BYTES = 750_000
-# And until then, an upload gets the time that it needs at this rate, because a proxy may hide its progress.
+# Until the link is measured, an upload gets the time that it needs at this many bytes a second before it is sent again.
+# A proxy may hide its progress.
 SLOW_RATE = 100e3
-# How many large requests get their own connections after a shared one has failed.
+# After a pipelined request has got no result, this many large requests get connections of their own.
 PIPELINING_BAN = 128
 # A queue counts as shared for this many seconds after another client has published a few messages.
 SHARED_SECONDS = 10.0
 # The weight of a new measurement.
 WEIGHT = 0.25
-# A request behind others counts less. Otherwise a busy node would look far away, and get even more requests.
+# The weight of a round trip that was measured behind other requests. It is low, because a busy node would otherwise
+# look far away, and get even more requests in flight.
 CROWDED_WEIGHT = 0.01
 
 
@@ -85,12 +91,13 @@ class Link:
         """Return whether another request is useful behind those with these sizes."""
         if not self._is_measured and sum(bodies) > FIRST_BYTES:
             return False
-        # Each small request of the other clients would wait for all large ones in the node.
+        # If other clients publish too, keep fewer large requests in flight. In the node, each of their small requests
+        # would wait for all of these.
         if self._is_shared and (large := sum(body for body in bodies if body > LARGE)) and self._is_enough(large):
             return False
         if len(bodies) < 2:
             return True
-        # Large requests also spend time in the node, which the round trip leaves out.
+        # Allow two more requests if some are large. Those also spend time in the node, which the round trip leaves out.
         is_large = max(bodies) > LARGE
         if len(bodies) >= min(MAX_IN_FLIGHT, int(self.trip / SECONDS_A_REQUEST) + 2 * is_large):
             return False
@@ -102,7 +109,8 @@ class Link:
     def shares_connection(self, bodies: list[int], body: int, head_start: float) -> bool:
         """Return whether to reuse the previous request's connection. The oldest began `head_start` seconds ago.
 
-        There it cannot overtake. But on its own connection, a node reads and replicates it while it applies the other.
+        On that connection, the request cannot overtake the previous one. But if it has its own, the node can read and
+        replicate it while it applies the previous one.
         """
         if max(bodies) <= LARGE or self._no_pipelining:
             return False
@@ -115,14 +123,16 @@ class Link:
         if self._node not in ("", node):
             self.trip, self._no_pipelining = math.inf, Ban(PIPELINING_BAN)
         elif body <= LARGE and not is_piped:
-            # The time behind other requests, also of other clients, is not the round trip. So it rises only in steps.
+            # A reply may be late because the request has waited behind others, also those of other clients. That is not
+            # the round trip, so the estimate rises only in steps. It falls at once.
             was_alone = seconds <= since_last
             self.trip = self.trip * (1 + (WEIGHT if was_alone else CROWDED_WEIGHT)) + 1e-5
         self._node, self.trip = node, min(seconds, self.trip)
         if body > LARGE:
             cost = max(1e-4, min(seconds - self.trip, since_last)) / body
             if self._is_measured:
-                # One stall of the node must not empty the window.
+                # Cap each measurement. After one stall of the node, the link would otherwise look so slow that hardly
+                # any requests stay in flight.
                 self._cost += WEIGHT * (min(cost, 4 * self._cost) - self._cost)
             else:
                 self._cost, self._is_measured = max(cost, self._cost), True
@@ -133,7 +143,8 @@ class Link:
     def on_stored(self, base: int, rows: int, now: float) -> None:
         """Learn from messages that follow the seq `base`. The seqs that they skip are those of other clients."""
         others, self._last_seq = base - self._last_seq, base + rows
-        # Another import is no reason to slow down.
+        # Slow down only for clients that publish a few messages, whose calls would wait behind large requests. A client
+        # that publishes many is another import.
         if 0 < others <= rows / 4:
             self._shared_until = now + SHARED_SECONDS
         self._is_shared = now < self._shared_until

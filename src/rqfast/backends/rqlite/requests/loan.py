@@ -65,7 +65,7 @@ class Lender:
         return None
 
     async def _borrow(self, endpoint: Endpoint) -> None:
-        # Calls work without this connection, and report any error themselves.
+        # If this fails, calls go through the event loop instead, and report any error of the node themselves.
         with suppress(aiohttp.ClientError, OSError):
             self._keep(await borrow(endpoint))
         self._borrow_at = -math.inf if self._connection is not None else time.monotonic() + KEEP_ALIVE
@@ -157,7 +157,8 @@ class LoneRequest:
         return self.reply if loan.holder.replace(self, self.last + 1) else None
 
     def on_interrupt(self) -> None:
-        # The interrupt may have come while the connection was doing this itself.
+        # `LentConnection.send` calls `leave` itself, but Ctrl-C may have interrupted that. The socket would then count
+        # as in use, and `close` would leave it open.
         self.loan.connection.leave(self.post)
 
     def hand_over(self, lane: object) -> None:

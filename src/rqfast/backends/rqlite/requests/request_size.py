@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-# nginx refuses more than 1 MiB by default.
+# The largest body in bytes. nginx refuses more than 1 MiB by default.
 MAX_BODY = 1_000_000
-# The size before anything is known of the link. Giving up a request wastes those behind it too.
+# The largest body until the link is measured. It is small, because if a request is withdrawn as too slow, those in
+# flight behind it are wasted too.
 FIRST_BODY = 300_000
 # A request of this size is never split, because its statements alone can be half as large.
 MIN_BODY = 8_000
@@ -26,7 +27,8 @@ class RequestSize:
     def __init__(self, timeout: float) -> None:
         self.slow: float = min(SLOW_SECONDS, timeout / 4)
         self._accepted, self._carried = MAX_BODY, FIRST_BODY
-        # JSON with its quotes escaped stays below this, so the first request need not be made twice.
+        # The size of a body divided by the size of its messages. JSON events with their quotes escaped stay below this
+        # first guess, so the first request need not be split and built again.
         self._growth = 1.4
         self._update()
 

@@ -70,9 +70,9 @@ class Course(IntEnum):
     """How a request is going. It only gets worse."""
 
     SMOOTH = auto()
-    # Nothing new follows it, and its duration says nothing about the link.
+    # No new request is sent behind this one, and its duration is not used to measure the link.
     TROUBLED = auto()
-    # Its further copies are empty.
+    # Further copies of the request are empty. They only use up its number.
     WITHDRAWN = auto()
 
 
@@ -101,7 +101,8 @@ RULES: Mapping[Event, Rule] = {
     Event.NUMBER_USED: Rule(_PERHAPS, Course.TROUBLED, Action.READ_RESULTS),
     # A copy arrived before the request that it follows.
     Event.EARLY: Rule(_REFUSED),
-    # The statement of a lone call has refused it. Further copies have the full form, and the same number.
+    # The short statement of a lone call does not handle this case. Further copies have the full statements, and the
+    # same number.
     Event.UNUSUAL: Rule(_REFUSED, Course.TROUBLED),
     # A copy did not reach the leader's log.
     Event.TURNED_AWAY: Rule(_SAME, Course.TROUBLED),
@@ -118,17 +119,20 @@ RULES: Mapping[Event, Rule] = {
     Event.HELD_UP: Rule(_SAME, Course.TROUBLED),
     # The open copies are silent, so another one follows.
     Event.SILENCE: Rule(_SAME, Course.TROUBLED, Action.SEND),
-    # A large request needs another copy after a long time. That would only make a slow link slower.
+    # A large request is due for another copy after a long time. That copy would only make a slow link slower, so the
+    # request is withdrawn and split.
     Event.SLOW: Rule(_SAME, Course.WITHDRAWN),
     # No caller waits any more.
     Event.ABANDONED: Rule(_SAME, Course.WITHDRAWN),
     # The reply to an applied copy lacks its results.
     Event.ROWS_MISSING: Rule(_PERHAPS, Course.TROUBLED, Action.READ_RESULTS),
-    # A double of a refused copy would miss the same table.
+    # A table is missing. Even if the network has doubled a refused copy, the double cannot succeed either.
     Event.TABLES_MISSING: Rule({Known.REFUSED: Known.NOT_YET}),
-    # If a double of a rolled back copy succeeded, so would the requests behind it, whose calls are sent again.
+    # A copy was rolled back, and other requests follow it. If the network has doubled the copy and the double
+    # succeeded, they would succeed too, although their calls are sent again. So the number must be used up.
     Event.FOLLOWED_ROLLBACK: Rule(_REFUSED),
-    # The reason for a rollback is known. It may pass, so no copy may be left when the callers get it.
+    # The reason for a rollback is known, but may pass. The request is withdrawn before its callers get the error, or a
+    # late copy could still succeed.
     Event.ROLLED_BACK: Rule(_SAME, Course.WITHDRAWN),
     Event.RESULTS: Rule(dict.fromkeys(_UNDECIDED, Known.APPLIED)),
     # No copy is left, an empty one has taken the number, or the request that it follows was given up.

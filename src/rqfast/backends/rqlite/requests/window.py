@@ -14,7 +14,8 @@ from typing import Any
 from .link import LARGE, Link
 from .retry import Event, RequestState
 
-# Nothing more is sent behind a request that is late by this many seconds. In an outage, calls are better off unsent.
+# Nothing more is sent behind a request that is late by this many seconds. In an outage, an unsent call fails with
+# `Unavailable`, but a sent one with `OutcomeUnknown`.
 MAX_LATENESS = 0.5
 
 
@@ -87,12 +88,14 @@ class Window:
         if not earlier:
             return 0.0
         times, bodies = [one.sent_at for one in earlier], [one.body for one in earlier]
-        # A copy that left before that of an earlier request will be refused, and so would all behind it.
+        # If the requests in flight have left out of order, the database will refuse the early one and all behind it. So
+        # send nothing more then, or while a request has failed or is in trouble.
         if self._is_broken or times != sorted(times) or any(one.state.is_troubled for one in earlier):
             return math.inf
         if now - earlier[0].first_at > 2 * self.link.trip + MAX_LATENESS or not self.link.has_room(bodies):
             return math.inf
-        # Small requests leave the shared connection, where commits cannot overlap. But they must not overtake.
+        # Once no large request is left, stop pipelining, because commits on one connection cannot overlap. But first
+        # wait for the pipelined requests, which a request on its own connection could overtake.
         if len(earlier) > 1 and earlier[-1].is_piped and max(bodies) <= LARGE:
             return math.inf
         return max(0.0, times[-1] + self.link.gap(earlier[-1].is_costly) - now)
@@ -117,7 +120,8 @@ class Window:
     def on_early(self, flight: Flight) -> None:
         after = flight.after
         if flight.is_piped and after is not None and after.state.is_applied and after.sent_at <= flight.sent_at:
-            # It cannot have overtaken. This is the reply to a later request, because a proxy has dropped this one.
+            # The reply says "too early", but a request that is pipelined behind an applied one cannot have overtaken
+            # it. So a proxy has dropped this request, and the reply belongs to a later one.
             self.link.on_dropped()
         flight.sent_at = math.inf
 
@@ -129,7 +133,8 @@ class Window:
         """Remove a request, after its callers have their results."""
         if flight.state.is_applied:
             self._learn(flight, now)
-        # A node that has only stalled, as for a snapshot, answers the first copy too.
+        # If a pipelined copy stayed silent and never got a reply, blame a proxy. A node that has only stalled, as for a
+        # snapshot, answers that copy too.
         if flight.state.has_seen(Event.SILENCE) and flight.is_piped and not flight.post.is_answered:
             self.link.on_dropped()
         self._flights.remove(flight)
