@@ -38,7 +38,7 @@ class Query(Generic[R]):
         is_weak: whether the rows may be slightly out of date.
         has_blobs: whether rqlite must return a blob as a list of its bytes. Its base64 cannot be told from text.
         may_be_slow: whether its time can grow with the data. It is not sent twice, and quick reads do not wait for it.
-        follows_writes: whether it waits for the requests in flight. One that has timed out can still be applied.
+        follows_writes: whether it waits for the writes in flight, which can be applied even after their timeout.
     """
 
     names: list[str]
@@ -63,7 +63,7 @@ class QueueInfo(Protocol):
 
 
 class Lane(Protocol):
-    """Has one batch in flight."""
+    """The sender of one batch that is in flight."""
 
     @property
     def may_be_applied(self) -> bool:
@@ -77,7 +77,7 @@ class Lane(Protocol):
         """Return how long ago the bytes of the batch or of its reply last moved on the link."""
 
     def end(self) -> None:
-        """Note that the batch is finished or put back. Only then does `send` return for the next one."""
+        """Note that the batch is finished or put back. Until then, `send` does not return for the batch behind it."""
 
     async def send(self, batch: Batch) -> Reply | None:
         """Run a batch and return the reply. Return None if it was not applied and never will be.
@@ -199,7 +199,10 @@ class Backend(Protocol):
         return 0.0
 
     def give_way(self) -> None:
-        """Release the GIL for a moment if a request needs it. Quick handlers would keep it until they are all done."""
+        """Release the GIL for a moment if a request in flight needs it.
+
+        Otherwise, a series of quick handlers would keep the GIL, and the request would stall until all are done.
+        """
         return
 
     def unavailable(self, reason: str) -> Unavailable:

@@ -27,14 +27,18 @@ SKEW_THRESHOLD = 2.0
 OBSERVE_SECONDS = 1.0
 LAG_THRESHOLD = 0.5
 IDLE_THRESHOLD = 3600.0
-# The start of a boot id on a system that tells none.
+# The prefix of the substitute boot id for a system that has no id for each boot.
 ANY_BOOT = "any boot of "
 
 set_default_clock(time.time)
 
 
 class Reading(NamedTuple):
-    """The clock's row, with the boot anchor. `held` is True if a jump would affect a lease or delay."""
+    """The database row with the queue's time `t`.
+
+    `boot` and `boot_t` are the *anchor*: the id of a boot of the machine, and the queue's time at that boot. `held` is
+    True if a jump of `t` would affect a lease or delay.
+    """
 
     t: float
     boot: str | None
@@ -47,7 +51,8 @@ class QueueClock:
 
     def __init__(self, source: Callable[[], float] | None = None) -> None:
         self.source = source
-        # A single number, so that threads never read half a change. With a source it is t, else t - monotonic().
+        # The estimate is a single number, so that another thread never reads half an update. With a `source` it is the
+        # highest t seen, otherwise t - monotonic().
         self._base = 0.0 if source is not None else -time.monotonic()
         # How far the wall clock of the database's server is ahead of ours.
         self._server_ahead = 0.0
@@ -63,7 +68,10 @@ class QueueClock:
         return self.now() if self.source is not None else time.time() + self._server_ahead
 
     def saw_server(self, wall: float, asked_at: float) -> None:
-        """Learn the server's wall clock from a read that began at `asked_at` on ours. A slow read proves little."""
+        """Learn the server's wall clock from a read that began at `asked_at` on ours.
+
+        The server read its clock at some point during the read. So the offset changes only if it fits no such point.
+        """
         self._server_ahead = min(max(self._server_ahead, wall - time.time()), wall - asked_at)
 
     def saw(self, t: float, at: float | None = None) -> None:
@@ -116,7 +124,8 @@ def boot_clock() -> tuple[str, float]:
         if sys.platform == "linux":
             boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
             return boot, time.clock_gettime(time.CLOCK_BOOTTIME)
-    # This id stays the same after a reboot. The anchor is then behind, so a lease can end late but never early.
+    # This substitute id stays the same after a reboot, but the monotonic clock starts again. The queue's time computed
+    # from it is then behind, so a lease can end late but never early.
     return f"{ANY_BOOT}{socket.gethostname()}", time.monotonic()
 
 

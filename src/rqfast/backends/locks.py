@@ -21,7 +21,7 @@ class NonReentrantLock:
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
-        # Not documented, but `threading.Condition` relies on it as well.
+        # `RLock._is_owned` is not documented, but `Condition.__init__` in CPython's Lib/threading.py relies on it too.
         self._is_owned: Callable[[], bool] = self._lock._is_owned  # type: ignore[attr-defined]
 
     @property
@@ -44,8 +44,8 @@ class NonReentrantLock:
             with self._lock:
                 return work()
         except BaseException:
-            # In Python 3.14 an interrupt may come after `with` has taken the lock and before its block begins. Then
-            # `with` does not release it.
+            # In Python 3.14, a signal handler can raise after `with` has taken the lock and before its block begins.
+            # `with` then never releases the lock. See https://github.com/python/cpython/issues/148874.
             release_held(self._lock)
             raise
 
@@ -60,7 +60,7 @@ class NonReentrantLock:
 class Sleepers:
     """Threads that sleep until another one wakes them.
 
-    It uses no Condition. If Ctrl-C interrupts a thread in its code, the lock stays locked.
+    It avoids `threading.Condition`, whose lock can stay locked if Ctrl-C interrupts one of its methods.
     """
 
     def __init__(self) -> None:

@@ -54,7 +54,7 @@ class SqliteLane:
             try:
                 await self._decide(batch)
             except Undecided as error:
-                # The earlier request could be applied after this one.
+                # The hub may still apply an earlier batch. If this batch ran first, the two would change their order.
                 raise Unavailable(
                     f"{self._database.path}: {error.__cause__}; nothing was applied, try again"
                 ) from error
@@ -80,7 +80,8 @@ class SqliteLane:
             await self.open()
         request = self._database.request(batch, self._name, self._number + 1)
         self._in_doubt = request, batch
-        # The hub has a `busy_timeout` of its own, which may be longer.
+        # Stop waiting for the hub after this client's `busy_timeout`. The hub waits for a locked file with its own,
+        # which may be longer.
         seconds = max(self._database.busy_timeout, MAX_SILENCE)
         timer = asyncio.get_running_loop().call_later(seconds, self._hub.stop_waiting, request.lane)
         try:
@@ -96,7 +97,7 @@ class SqliteLane:
     async def _decide(self, waiting: Batch) -> Reply | None:
         """Return the reply to the request in doubt, or None if it was not applied. Wait as long as this batch may."""
         assert self._in_doubt is not None
-        # The number will be used up.
+        # `decide` uses up the request's number whatever the outcome, so the next request for the hub opens a new lane.
         self._name = ""
         reply = await self._run(self._database.decide, self._in_doubt[0], waiting)
         self._in_doubt = None
@@ -147,7 +148,7 @@ class SqliteBackend(Backend):
         return self.location
 
     def give_way(self) -> None:
-        """The writing thread needs the GIL between two statements."""
+        """Release the GIL during a transaction, because the writing thread needs it between two statements."""
         if self._lane.may_be_applied:
             sleep(0)
 
@@ -158,11 +159,11 @@ class SqliteBackend(Backend):
         return self._database.resolve(batch, reply)
 
     def publish_on(self, connection: Any, operation: Publish) -> int:
-        """It runs in the calling thread, which owns the connection."""
+        """Publish in the calling thread, which owns the connection."""
         return self._user_connections.publish(operation, connection)
 
     def clone(self) -> SqliteBackend:
-        """A child process needs a thread of its own."""
+        """Return a clone that shares the writing thread. A forked child has lost that thread, and gets a new one."""
         thread = self._thread if self._pid == os.getpid() else None
         return SqliteBackend(self._database, self.hub.path, thread)
 
@@ -181,11 +182,12 @@ class SqliteBackend(Backend):
         )
 
     def wake_on_commit(self, watch: CommitWatch, wake: Callable[[], None]) -> AbstractContextManager[None]:
-        """The writing thread checks by itself. Waking it from the loop would cost several times as much."""
+        """Let the writing thread check for commits. Waking it from the loop for each check costs several times more."""
         loop = asyncio.get_running_loop()
 
         def check() -> bool:
-            # An error must not end the thread. The poll meets it too, and reports it to the callers.
+            # An error must not end the writing thread. Wake the loop instead. Its poll gets the same error, and reports
+            # it to the callers.
             with suppress(Exception):
                 if not watch.wants_poll(self._database.version()):
                     return loop.is_closed()
@@ -198,14 +200,15 @@ class SqliteBackend(Backend):
     async def query(self, query: Query[R]) -> R:
         """Reads have their own connection and thread, except for a database in memory."""
         thread = None if self._database.reads_apart else self._thread
-        # Slow reads take turns anyway. If they waited in threads, they could occupy all that the loop has.
+        # Slow reads share one connection, so let them wait here. If they waited in the loop's default executor, they
+        # could occupy all its threads.
         async with self._slow_read if query.may_be_slow else nullcontext():
             rows = await asyncio.get_running_loop().run_in_executor(thread, self._database.ask, query)
         return query.answer(rows)
 
     @property
     def database_id(self) -> str:
-        """The same file can have several paths, and a copied file has the same contents."""
+        """The device and inode of the file. One file can have several paths, and a copy has the same contents."""
         found = os.stat(self._database.path)
         return f"{found.st_dev}:{found.st_ino}"
 

@@ -52,18 +52,22 @@ from .writer import SqliteWriter
 log: logging.Logger = logging.getLogger("rqfast")
 
 SYNCHRONOUS = ("OFF", "NORMAL", "FULL", "EXTRA")
-# The bytes of messages in one transaction. It needs up to 25 times as much memory, if Python stores text with emoji.
+# The most bytes of messages in one transaction. The transaction needs up to 25 times as much memory if they contain
+# emoji, because Python then stores four bytes for each character.
 MAX_BATCH_SIZE = 2 << 20
-# How long a repeated batch or one of streams waits for a lock at once, in seconds. Ctrl-C cannot end the wait.
+# Seconds that a batch waits for SQLite's lock in one attempt, if it has waited before or has only calls of producer
+# streams. It is short, because Ctrl-C cannot interrupt that wait.
 SHORT_BUSY_TIMEOUT = 0.1
-# The same for the upkeep. The next batch tries it again.
+# Seconds that the hourly upkeep waits for a lock. If it gets none, the next batch tries the upkeep again.
 UPKEEP_BUSY_TIMEOUT = 0.05
 
 
 def _drop(connections: list[Connection], shrinker: Shrinker) -> None:
     for connection in connections:
         connection.drop()
-    # If two connections close at the same moment, neither removes the log.
+    # Stop the shrinker last, because its thread then closes a connection too. SQLite removes the write-ahead log only
+    # if a closing connection is the only one (SQLite 3.50, src/wal.c, `sqlite3WalClose`). If two close at the same
+    # moment, the log stays.
     shrinker.stop_soon()
 
 
@@ -88,8 +92,8 @@ class SqliteDatabase:
         self._writer = SqliteWriter(path, self.statements, synchronous, busy_timeout)
         self._schema = SqliteSchema(self._writer, self.statements, options.queue, options.create)
         self.reserve: Reserve = self._writer.reserve
-        # A database in memory has one connection.
-        # Else slow reads have their own, so that the reads of claims never wait for them.
+        # A database in memory has only the writer's connection. A file has one more for quick reads and one for slow
+        # reads, so that the reads of claims never wait for a slow one.
         self._readers = [] if path == ":memory:" else [SqliteReader(path, busy_timeout) for _ in ("quick", "slow")]
         self._files = [one.connection for one in self._readers] + [self._writer.connection] if self._readers else []
         self._has_freed = False
@@ -101,7 +105,7 @@ class SqliteDatabase:
         self._pid = 0
         self._lane = ""
         self._request_number = 0
-        # The names and numbers of single calls are only in the tokens of their claims.
+        # Numbers the batches that run as a `SingleProgram`. These numbers appear only in the tokens of their claims.
         self._singles = count(1)
         # The last batch, its program and the rows of the statements so far, until its callers have their results.
         self._sent: tuple[Batch, Program | SingleProgram, list[Any]] | None = None
@@ -143,7 +147,8 @@ class SqliteDatabase:
 
     def close(self) -> None:
         """Close the connection for good."""
-        # A short command that only reads or publishes must not take the pages that the workers use again and again.
+        # Shrink the file only if this client has claimed or settled. A short command that only reads or publishes would
+        # otherwise remove the free pages that the workers use again and again.
         must_shrink = self._has_freed and self.is_file and not self.closed and self._pid == os.getpid()
         self.closed = True
         for reader in self._readers:
@@ -154,7 +159,8 @@ class SqliteDatabase:
                 self._writer.shrinker.finish(self._writer.connection)
         finally:
             self._writer.connection.close()
-        # Once the queue is closed, freeing it must run no Python code.
+        # Without the finalizer, freeing a closed queue runs no Python code. Python would ignore a KeyboardInterrupt
+        # that arrives in such code. tests/contract/test_closing.py checks this.
         self._finalizer.detach()
 
     def drop(self) -> None:
@@ -182,7 +188,8 @@ class SqliteDatabase:
             self._schema.create_other_queues(batch)
         since = self._locked_since if self._locked_since < batch.since else batch.since
         self._locked_since = math.inf
-        # Calls that have waited already may have little time left.
+        # Calls that have already waited for the lock may have little time left, so they do not get all of
+        # `busy_timeout` again.
         is_short = batch.stream_calls == batch.rows or time.monotonic() - since > SHORT_BUSY_TIMEOUT
         timeouts = self._lock_timeouts(since, is_short) if is_short else None
         had_line_objects = self._texts.has_line_objects
@@ -202,7 +209,7 @@ class SqliteDatabase:
                     self._lane, self._request_number = self.add_lane(), 0
                     continue
                 if had_line_objects and not self._texts.has_line_objects and str(error).startswith("no such"):
-                    # A restore has removed them. The next program creates them again.
+                    # A restore has removed the objects of sql/queue/lines.sql. The next attempt creates them again.
                     had_line_objects = False
                     continue
                 if is_busy(error):
@@ -293,7 +300,8 @@ class SqliteDatabase:
             self._open_writer().transaction(empty, timeouts=timeouts)
             return None
         except sqlite3.IntegrityError:
-            # An earlier call of this method may have taken the number.
+            # The number is used. If the hub's copy took it, the lane's row has the results. If the empty request of an
+            # earlier `decide` took it, there are none.
             with suppress(NoResults):
                 return self._reread_results(merge(self._texts, [request]))
             return None
@@ -307,7 +315,8 @@ class SqliteDatabase:
         if self._upkeep.is_due:
             self._keep_up()
         program = merge(self._texts, requests)
-        # A refused request goes back to its client, which can tell new messages from follow-ups.
+        # On a nearly full volume, the follow-ups of an ack may use room that new messages may not. The hub counts all
+        # as new. If that is refused, the client sends the request itself, and it can tell them apart.
         adds = Load(NEW if any(request.publish_count or request.after_claims for request in requests) else 0.0)
         self._has_freed = True
         try:
@@ -368,7 +377,8 @@ class SqliteDatabase:
     def version(self) -> object:
         """Return a value that changes when another connection commits. It also changes if it cannot be read."""
         try:
-            # Each opening, as after a fork, counts from the start.
+            # `data_version` starts again when the connection is reopened, as after a fork. Without the count of
+            # openings, an equal value could hide a commit.
             return self.read(self.statements.opening["data_version"]), self._writer.connection.openings
         except (sqlite3.Error, Closed):
             # The poll that follows reports the error to the callers.
@@ -408,7 +418,7 @@ class SqliteDatabase:
         if self.closed:
             raise Closed("this transport was closed")
         if self._pid != os.getpid():
-            # A child needs its own lane and worker id.
+            # A forked child needs its own lane and worker id, or its requests would collide with those of its parent.
             self.open()
         return self._writer
 

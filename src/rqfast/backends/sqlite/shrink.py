@@ -40,9 +40,10 @@ IDLE_TICKS = 3
 BUSY_TICKS = 10
 # The pages in one transaction, how long a step holds the write lock, and how long other writers have after it.
 STEP_PAGES, STEP_SECONDS, PAUSE = 128, 0.02, 0.005
-# How often the log is tried after the last step. Short reads end in the pauses, while other writers continue.
+# How often `shrink` tries to empty the write-ahead log after its last step. A read blocks that, but short reads end in
+# the pauses between the attempts, while other writers continue.
 LOG_ATTEMPTS = 5
-# Copying this many bytes takes as long as a few steps.
+# A file with fewer bytes in use may be shrunk by one VACUUM. Copying this many bytes takes as long as a few steps.
 MAX_COPY = 8 * MB
 # How long closing a queue may shrink its file, and how long that waits for another writer, in seconds.
 CLOSE_SECONDS, LOCK_TIMEOUT = 10.0, 1.0
@@ -60,13 +61,14 @@ def connect(path: str, busy_timeout: float = LOCK_TIMEOUT) -> Connection:
 
 def shrink(connection: Connection, path: str, keep: int = 0, is_over: Callable[[], bool] = bool) -> bool:
     """Return all but `keep` free bytes in short steps, and empty the log. Return False if the log is still in use."""
-    # A step must not take the room that a checkpoint needs.
+    # Each step writes to the log. Empty the log first, or on a full volume a step could take the room that a checkpoint
+    # needs.
     connection.run_in_turn(empty_log)
     if not connection.run_in_turn(partial(_make_room, path)):
         return False
     connection.run_in_turn(partial(_copy_if_few, keep))
     left = connection.run(free_bytes) - keep
-    # Pages that others free meanwhile are left alone, so that this ends.
+    # `left` is measured only once. If pages that other writers free meanwhile counted too, the loop might never end.
     while left > 0 and not is_over() and (freed := connection.run_in_turn(partial(_step, left))):
         left -= freed
         time.sleep(PAUSE)
@@ -84,7 +86,7 @@ def _make_room(path: str, db: sqlite3.Connection) -> bool:
     volume, pages = read_volume(path), read_pages(db)
     if not is_low(volume, pages) or empty_log(db) or unused_bytes(db, volume.log) > MAX_COPY:
         return True
-    # If the checkpoint does not fit, only steps can help.
+    # If the volume has no room for a checkpoint, the log cannot be emptied before the file shrinks. So continue then.
     return empty_log(db, wait=True) or spare_room(volume, pages) < 0
 
 
@@ -108,7 +110,11 @@ def has_only_queues(db: sqlite3.Connection) -> bool:
 
 
 def _copy_if_few(keep: int, db: sqlite3.Connection) -> None:
-    """Copy the few used pages of a large file. Steps would search the list of free pages once for each of them."""
+    """Shrink a large file with few used pages by one VACUUM.
+
+    `incremental_vacuum` would be slower, because it searches the list of free pages for each free page that it cuts off
+    (SQLite 3.50, src/btree.c, `incrVacuumStep`).
+    """
     if read_pages(db).used + keep < MAX_COPY < free_bytes(db) // 2 and has_only_queues(db):
         try:
             with setting(db, "temp_store", "MEMORY"):
@@ -131,7 +137,8 @@ def _step(wanted: int, db: sqlite3.Connection) -> int:
     while freed < wanted and (free := free_bytes(db)) and (not freed or time.monotonic() < end):
         pages = min(count, math.ceil(min(free, wanted - freed) / page_size))
         try:
-            # `execute` would stop after the first page.
+            # This pragma frees one page each time it is stepped (SQLite, src/pragma.c, `PragTyp_INCREMENTAL_VACUUM`).
+            # `execute` would stop after the first page, but `executescript` runs it to the end.
             db.executescript(f"PRAGMA incremental_vacuum({pages})")
             freed += pages * page_size
         except sqlite3.Error as error:
@@ -162,7 +169,8 @@ class Shrinker:
         self._thread: threading.Thread | None = None
         self._pid = 0
         self._added = self._peak = 0
-        # Unlike an Event, this is safe in a finalizer and after Ctrl-C.
+        # `SimpleQueue.put` is reentrant C code (CPython, bpo-14976). `Event.set` takes a lock, and could deadlock in a
+        # finalizer or after Ctrl-C.
         self._stop: SimpleQueue[None] = SimpleQueue()
 
     @property
@@ -210,7 +218,7 @@ class Shrinker:
                 shrink_now(self._path, CLOSE_SECONDS)
 
     def _has_waste(self, db: sqlite3.Connection) -> bool:
-        # Steps that ran next to a reader have not cut the file yet.
+        # If a reader has blocked the checkpoint after some steps, the file on disk is still longer than its pages.
         uncut = max(0, file_size(self._path) - read_pages(db).size)
         return free_bytes(db) + uncut > MIN_FREE or file_size(f"{self._path}-wal") > self._max_log
 
@@ -234,8 +242,8 @@ class Shrinker:
                         ticks.clear()
                         shrink(connection, self._path, keep, lambda: not stop.empty())
                     elif log_sizes[-1] > self._max_log and log_sizes.count(log_sizes[-1]) == BUSY_TICKS:
-                        # It has stopped growing. A lower `journal_size_limit` would cut it at each checkpoint of an
-                        # import, and appending is slower than overwriting.
+                        # The log is large but has stopped growing, so cut it. A lower `journal_size_limit` would cut it
+                        # at each checkpoint of an import, and appending is slower than overwriting.
                         connection.run_in_turn(empty_log)
                 except sqlite3.Error as error:
                     log.debug("%s: its free space was not returned: %s", self._path, error)

@@ -18,7 +18,7 @@ from .shrink import Shrinker
 from .space import INCREMENTAL, MB, pragma, read_pages
 from .wal import AutoCheckpoint, empty_log
 
-# SQLite cuts a larger write-ahead log to this size when it starts again at its beginning.
+# The `journal_size_limit`. SQLite cuts a larger write-ahead log to this size when it starts the log from the beginning.
 MAX_LOG = 64 * MB
 # A batch with this many new messages is part of an import if more calls wait behind it.
 IMPORT_ROWS = 1000
@@ -30,7 +30,8 @@ def _prepare(
     is_file: bool, synchronous: str, checkpoint_pages: int, busy_timeout: float, db: sqlite3.Connection
 ) -> None:
     """Set up a connection for writes."""
-    # Switching to WAL needs an exclusive lock, and SQLite does not wait for it.
+    # Switching to WAL upgrades a read lock to a write lock. If another connection is in the way, SQLite fails at once
+    # and ignores the busy timeout (SQLite 3.50, src/btree.c, `sqlite3BtreeSetVersion`). So wait here.
     give_up = time.monotonic() + busy_timeout
     while True:
         try:
@@ -47,14 +48,16 @@ def _prepare(
     db.execute(f"PRAGMA wal_autocheckpoint={checkpoint_pages}").fetchall()
     db.execute(f"PRAGMA journal_size_limit={MAX_LOG}").fetchall()
     if pragma(db, "auto_vacuum") == INCREMENTAL and pragma(db, "secure_delete"):
-        # Some builds of SQLite overwrite free pages. In such a file, that makes claims of large events a fifth slower.
+        # Some builds of SQLite turn on `secure_delete`, which writes zeros to freed pages and makes claims of large
+        # events a fifth slower. FAST skips those writes (SQLite 3.50, src/btree.c, `sqlite3BtreeSecureDelete`).
         db.execute("PRAGMA secure_delete=FAST").fetchall()
     # Keep temporary data in memory, so that a killed process leaves no files behind.
     db.execute("PRAGMA temp_store=MEMORY")
 
 
 def _commit(db: sqlite3.Connection, rows: list[Any]) -> None:
-    # No signal can interrupt this C code. So after a Ctrl-C, the None shows that the commit took effect.
+    # Commit and append the None that `commit` returns, all in C code, so that no signal handler can run in between.
+    # After a Ctrl-C, a None at the end of `rows` tells `SqliteDatabase.recover` that the commit took effect.
     rows.extend(map(call, (db.commit,)))
 
 
@@ -114,7 +117,7 @@ class SqliteWriter:
         adds: Batch | Load,
         db: sqlite3.Connection,
     ) -> list[list[Any]]:
-        # This runs again if a signal handler forks.
+        # `Connection.run` calls this method again if a signal handler forks, so drop the rows of the first run.
         rows.clear()
         lock, is_import = self.connection.write_lock(), False
         try:
@@ -138,7 +141,8 @@ class SqliteWriter:
                         raise
                     empty_log(db, wait=True)
             if is_tight:
-                # The reserve has room only for a commit of the usual cache.
+                # A commit writes up to a whole page cache to the log. The reserve on the volume allows only for the
+                # usual cache, not for the larger one of an import.
                 self._cache.restore(db)
                 begin = partial(self.connection.begin, for_lock)
                 execute = partial(self._execute, db, self._leasing_at_once(program), rows)
@@ -158,7 +162,11 @@ class SqliteWriter:
         return rows[:-1]
 
     def _leasing_at_once(self, program: list[list[Any]]) -> list[list[Any]]:
-        """Let claims lease all messages of their runs. A claim can take fewer if that does not fit, a nack cannot."""
+        """Return the program with claims that lease every message of their runs, not only the first.
+
+        Otherwise, a later nack would have to write those leases, and might not fit on a tight volume. A claim that does
+        not fit can take fewer messages, but a nack cannot.
+        """
         leases = self._statements.queue["run_claim_leases"]
         return [[*statement[:2], True] if statement[0] == leases else statement for statement in program]
 
