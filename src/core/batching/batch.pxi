@@ -1,9 +1,11 @@
 # Batch: operations that share a request. It makes the request, and gives each operation its result from the reply.
 
 MAX_CLAIM_SETS = 8
-# Runs are claim sets too, but they have their own limit.
+# A claim set holds the claims that can share their statements. Each claim of runs needs a set of its own. Those sets have this
+# limit, and do not count for MAX_CLAIM_SETS.
 MAX_RUNS = 16
-# Each group has its own page of the index, and rqlite's cache has 500 pages for everything.
+# A publish writes to another page of the index for each group. rqlite keeps SQLite's default cache of about 500 pages
+# (SQLITE_DEFAULT_CACHE_SIZE in SQLite's source). With more groups than this in a batch, see `Batch.sort_by_group`.
 MAX_CACHED_GROUPS = 400
 
 cdef long long _listings = 0
@@ -52,7 +54,7 @@ cdef class Batch:
 
     Attributes:
         since: when the database last made progress for it, on the dispatcher's clock.
-        first_passed: the number of the first call that its claims pass, because it still waits.
+        first_passed: the lowest `made` among the calls that were left waiting, and that its claims may therefore overtake.
         is_followed: whether other calls were left waiting when it was made.
     """
 
@@ -66,11 +68,12 @@ cdef class Batch:
     cdef Py_ssize_t runs
     cdef Py_ssize_t reserved_runs
     cdef list transactions
-    # How many of them are risky.
+    # How many of the transactions can roll the request back.
     cdef Py_ssize_t risky
     cdef readonly bint exclusive
     cdef readonly AdminOperation admin
-    # None as long as each seq is above the highest one so far, and so cannot repeat.
+    # The seqs of its settlements. `settles` builds the set only when it gets a seq that is not above `highest_settled`, because
+    # rising seqs cannot repeat.
     cdef set settled_seqs
     cdef long long highest_settled
     cdef set dedup_ids
@@ -82,7 +85,7 @@ cdef class Batch:
     cdef public double since
     cdef readonly long long first_passed
     cdef readonly bint is_followed
-    # The lowest number among its messages.
+    # The lowest `Operation.made` among its publishes.
     cdef long long first_made
 
     def __cinit__(self):
@@ -182,7 +185,8 @@ cdef class Batch:
                 (<Claim>call).ack = None
 
     cdef bint separate(self, error) except -1:
-        # Keep the transactions that may have caused this error apart. Return False if nobody else is affected.
+        # After this error has rolled the batch back, mark the transactions that may have caused it, so that their next requests
+        # do not fail other calls again. Return False if sending the calls apart would change nothing.
         cdef Transaction one
         cdef list others = [one for one in self.transactions if _is_risky(one)]
         cdef list guarded = [one for one in self.transactions if one.guarded]
@@ -195,28 +199,31 @@ cdef class Batch:
         elif type(error) is StatementError and error.is_users:
             blamed = [one for one in guarded if error.statement in one.names]
             if blamed and blamed[0] in others:
-                # The later statements did not run, so they may fail too.
+                # The transactions before the failed one have passed, and get a request to themselves below. The later ones did
+                # not run, so they may fail too.
                 del others[others.index(blamed[0]):]
         else:
             return False
         if not blamed:
-            # The error names neither a lost dead letter nor the statement that a commit has refused.
+            # The error names no call if the lease of a dead letter was lost, or if the commit failed on a deferred constraint.
+            # Then a transaction is blamed only if no other can be the cause.
             suspects = [one for one in others if isinstance(error, TransactionRefused) and one._positions_of(False)] or others
             blamed = suspects if len(suspects) == 1 else []
         for one in blamed:
             if one.stream is None:
                 one.exclusive = True
             else:
-                # Another import has moved the position, which no request of its own would change.
+                # These are rows of an import whose position another import has moved. They would fail alone too.
                 one._fail(error)
         others = [one for one in others if not one.exclusive]
         for one in others:
-            # Without a limit, a caller who always fails could join and spoil each of their requests.
+            # Limit how many risky transactions share the next request. Otherwise a caller who always fails could join it and
+            # roll it back each time. If nobody was blamed, halving the number finds the cause.
             one.max_together = len(others) if blamed else (len(others) + 1) // 2
         return bool(blamed or others)
 
     cdef bint is_blamed(self) except -1:
-        # True if its transaction has rolled back an earlier request.
+        # Return True if the batch is a transaction that goes alone because it has rolled back an earlier request.
         return self.exclusive and self._table_transaction() is None
 
     def reject_claims(self, error):
@@ -235,7 +242,7 @@ cdef class Batch:
             _set_deadline_unless_started(call, deadline)
 
     def all_expired(self, double now, double grace=-INFINITY):
-        """Return whether every waiting caller is past its deadline. No message is before `grace`."""
+        """Return whether every waiting caller has timed out. `Operation._is_late` explains `grace`."""
         cdef Operation call
         for call in self.calls():
             if call._has_caller() and not call._is_late(now, grace):
@@ -343,7 +350,7 @@ cdef class Batch:
         return seq in self.settled_seqs
 
     cdef int add_publish(self, Publish call, bint seen=False) except -1:
-        # `seen`: its group is in the batch.
+        # `seen` says that the batch already has a publish for this group, which saves a lookup.
         self.publishes.append(call)
         self.first_made = min(self.first_made, call.made)
         call.is_sent = True
@@ -359,13 +366,14 @@ cdef class Batch:
         return 0
 
     cdef bint takes_publish(self, Publish call) except -1:
-        # Dedup or a lost ack may drop a publish. It must not set its group's priority for another one.
+        # A request sets each group's priority from its first publish. Dedup or a lost ack may drop that publish, and a later
+        # one would then get the wrong priority. So a publish with another priority waits for the next batch.
         if not (self.dedup_ids or self.has_dependents):
             return True
         return self.publish_groups.get(call.group, call.priority) == call.priority
 
     cdef int add_transaction(self, Transaction transaction) except -1:
-        # This includes the user's statements.
+        # `transaction.size` also counts the user's statements, so it replaces the sizes that the parts add below.
         cdef Py_ssize_t size = self.size + transaction.size
         for settlement in transaction.settlements:
             self.add_settle(settlement)
@@ -380,12 +388,14 @@ cdef class Batch:
         return 0
 
     cdef int sort_by_group(self) except -1:
-        # Put the messages of each group next to each other, if a node would otherwise write their page once for each.
+        # Put the messages of each group next to each other. With more groups than fit into a node's cache, the node would
+        # otherwise evict a group's page of the index and load it again for the next message.
         cdef Publish call
         cdef Py_ssize_t groups = len(self.publish_groups)
         if self.has_options or not MAX_CACHED_GROUPS < groups <= len(self.publishes) // 2:
             return 0
-        # The position of an import only counts its rows. Other transactions keep the order of their messages.
+        # Sorting changes the order of the seqs. An import allows that, because its position only counts rows. The messages of
+        # any other transaction must keep their order.
         if not all([_is_import_row(one) for one in self.transactions]):
             return 0
         cdef dict by_group = {group: [] for group in self.publish_groups}
@@ -397,7 +407,8 @@ cdef class Batch:
     cdef ClaimSet set_for(self, Claim call):
         cdef ClaimSet claim_set
         if call.run:
-            # Claims with `ack=` are added first. They must leave room for runs without one.
+            # Claims with `ack=` enter the batch first. Without `reserved_runs`, they could take all MAX_RUNS places in every
+            # batch, and starve the claims without an ack.
             if self.runs >= MAX_RUNS - (0 if call.ack is None else self.reserved_runs):
                 return None
             self.runs += 1
@@ -564,7 +575,8 @@ cdef class Batch:
         for transaction in self.transactions:
             if not transaction.guarded:
                 continue
-            # The name leads back to the call. Alone, it has the name that the caller sees.
+            # An error names the failed statement, and the suffix lets `separate` find its transaction. A transaction that is
+            # alone gets no suffix, because its caller sees that error.
             suffix = "" if self.exclusive or len(transaction) == self.rows else f" of call {position}"
             position += 1
             transaction.names = [name + suffix for name, _ in transaction.statements]
@@ -604,7 +616,8 @@ cdef class Batch:
     def resolve(self, Reply reply not None, double now, decode, clock):
         """Give each operation its result. `now` is an estimate of the queue's time."""
         if self.outcome is not None:
-            # After a signal, both the calling thread and the event loop may finish a lone call.
+            # After a signal, both the calling thread and the event loop may resolve the batch of a lone call. Only the first of
+            # them may hand out its results.
             return self.outcome
         cdef ReplySummary outcome = ReplySummary()
         outcome.t = reply.time
@@ -678,13 +691,14 @@ cdef class Batch:
         cdef list leases
         cdef Py_ssize_t groups = count
         outcome.has_claimed |= count > 0
-        # RETURNING has no defined order.
+        # The rows of RETURNING come in no defined order, so both branches sort them.
         if claim_set.run:
             leases = _runs_from_rows(sorted(rows, key=_claim_order_key), claim_set.token, claim_set.runs, decode, clock)
             groups = sum([lease._place == 0 for lease in leases])
         else:
             leases = _heads_from_rows(rows, claim_set.token, decode, clock)
-        # A short run or a claim of chosen groups says nothing about other groups.
+        # A claim that got fewer groups than it wanted shows that no more are claimable. That does not follow if it got few
+        # messages from enough groups, or if it had a filter.
         if groups < claim_set._groups() and claim_set.group_filter is None:
             outcome.exhausted_priorities.append(claim_set.min_priority)
         for call in claim_set.claims:
@@ -701,7 +715,8 @@ cdef class Batch:
             taken = leases[at:at + share]
             for lease in taken:
                 lease._worker = call.worker
-            # After a lost reply, less than half of the lease may be left. Then it is extended first.
+            # The lease began when the request was applied, which can be long ago if a reply was lost. With less than half of it
+            # left, the dispatcher extends it before the caller gets it.
             if (<Lease>leases[at])._expiry() - now < claim_set.visibility / 2:
                 outcome.stale_leases.append((call, taken))
             elif call.wants_list:
@@ -714,7 +729,8 @@ cdef class Batch:
 
 
 cdef list _groups_of(list settlements):
-    # Return each group once. Only the one call of a lone batch has no state of its group.
+    # Return the groups of these settlements, each once. A mark in the `GroupState` replaces a set. The settlement of a
+    # `lone_batch` has no such state, but it is the only one.
     global _listings
     cdef Settlement call
     cdef list groups = []
@@ -736,7 +752,8 @@ cdef tuple _full_row(Publish call):
 
 
 cdef bint _begins_run(list leases) except -1:
-    # A lease that was made by hand or unpickled does not know its place.
+    # Return True if these leases are the first ones of their run, in order. A lease that was made by hand or unpickled does not
+    # know its place, so the database must check its order.
     cdef Lease lease
     cdef Py_ssize_t place = 0
     for lease in leases:

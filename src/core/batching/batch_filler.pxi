@@ -6,7 +6,8 @@ cdef enum:
     PHASE_OTHER = 1
     PHASE_PUBLISH = 2
 
-# Each filling gets the next number, which outdates what earlier ones have noted about groups.
+# Each batch that is filled gets the next number. A `GroupState` with an older number describes an earlier batch, so `_state`
+# resets it on first use. That saves a pass over all groups for each batch.
 cdef long long _fillings = 0
 
 
@@ -30,9 +31,11 @@ cdef class BatchFiller:
     cdef Py_ssize_t max_size
     cdef Py_ssize_t max_risky
     cdef long long number
-    # New messages end here, which leaves room for the claims.
+    # The batch takes no more publishes once it has this many rows. Otherwise a long backlog would fill every batch, and leave
+    # no room for claims.
     cdef Py_ssize_t max_new_rows
-    # What was passed over: the streams of imports, and keys. A key says whether any of its messages had `if_waiting`.
+    # The imports (by their stream) and the message keys that had a call passed over. Later calls must not overtake it. The
+    # value of a key says whether any of these messages had `if_waiting`.
     cdef dict passed
     cdef set passed_ids
 
@@ -46,7 +49,7 @@ cdef class BatchFiller:
         self.max_new_rows = self.max_rows - self._room_for_claims()
         self.max_risky = 0 if skips_risky else PY_SSIZE_T_MAX
         waiting.is_long = not (self._fill_from(waiting.front) and self._fill_from(waiting.backlog))
-        # A message that is larger than a request may be refused, so nothing shares its fate.
+        # A single message can exceed `max_size`, and a proxy may refuse such a request. Add no claims that would fail with it.
         if waiting.claims.size() and not batch.exclusive and batch.size <= self.max_size:
             self._fill_claims()
         return batch if batch.rows else None
@@ -58,7 +61,8 @@ cdef class BatchFiller:
         return min(self.max_rows // 2, sum([claim.limit for claim in self.waiting.claims.to_list() if not claim.is_held]))
 
     cdef bint _fill_from(self, OperationQueue queue) except -1:
-        # Return whether the whole queue was read. What is passed over goes first next time.
+        # Return whether the whole queue was read. Calls that are passed over wait in `front`, so the next batch sees them
+        # first.
         cdef list items = queue.items, kept = []
         cdef Py_ssize_t at = queue.head, end = len(items), count
         cdef bint is_backlog = queue is self.waiting.backlog
@@ -95,7 +99,8 @@ cdef class BatchFiller:
             return self.batch.rows < self.max_new_rows and self._fits(1, (<Publish>call).size)
         if call.kind == IS_TRANSACTION:
             return self._fits(len(call), (<Transaction>call).size)
-        # A run that is acknowledged in two requests costs several times as much.
+        # Start on the settlements of a run only if all of them fit. A run that is acknowledged in two requests costs several
+        # times as much, because each message then needs its own lease (sql/queue/followers.sql).
         cdef Py_ssize_t count = _run_length(items, at)
         return self._fits(count, count * call._size())
 
@@ -103,7 +108,8 @@ cdef class BatchFiller:
         return self.batch.rows + rows <= self.max_rows and self.batch.size + size <= self.max_size
 
     cdef Py_ssize_t _take_chunk(self, list items, Py_ssize_t start, list kept) except -1:
-        # Add the rows of an import as a transaction that also moves its position, or keep them. Return their number.
+        # Add the next rows of an import, as a transaction that also moves its saved position. If they must wait, append them to
+        # `kept`. Return the number of rows in either case.
         cdef Publish first = items[start]
         cdef Py_ssize_t at = start + 1, size = first.size
         cdef Py_ssize_t end = min(len(items), start + self.max_new_rows - self.batch.rows)
@@ -155,13 +161,16 @@ cdef class BatchFiller:
         if self._state(call).closed:
             return False
         if call.dedup_id is not None:
-            # The first message with an id wins, whatever its group.
+            # Of two messages with one dedup id, the first is stored, even if their groups differ. So this message must not
+            # overtake one that was passed over.
             if call.dedup_id in self.passed_ids:
                 return False
-            # A duplicate can share a request with the first, unless a transaction depends on which one is stored.
+            # Two plain publishes with one dedup id can share a request. With a transaction in it, the later one waits, because
+            # the transaction's result may depend on which of them is stored.
             if call.dedup_id in self.batch.dedup_ids and (call.in_transaction or self.batch.transactions):
                 return False
-        # `if_waiting` looks at all groups, so the order within each group is not enough.
+        # `if_waiting` looks for the key in all groups. If two messages with one key changed places, the wrong one could be
+        # skipped or replaced.
         if call.key is not None and call.key in self.passed and (call.if_waiting or self.passed[call.key]):
             return False
         return self.batch.takes_publish(call)
@@ -250,15 +259,16 @@ cdef inline bint _is_import_row(Operation call):
 
 
 cdef bint _can_merge(Settlement call, GroupState other):
-    # Two settlements of a run can share a batch if both extend or both dead-letter. So can the parts of one call that
-    # returns several messages. The first part returns the rest of the run too, but the others do not count as lost.
+    # Return whether a settlement can share a batch with the previous one of its group. Neither is an ack. They must belong to
+    # one run, and both extend, both dead-letter, or be parts of one call that returns several messages. The first such part
+    # also returns the rest of the run, but the database does not report the later parts as lost.
     if call.op != other.other_op or not call.lease._run_id or call.lease.token != other.other_token:
         return False
     return call.op == OP_EXTEND or call.op == OP_DEAD or (call.many is not None and <PyObject*>call.many == other.other_many)
 
 
 cdef bint _is_unwanted(Operation call) except -1:
-    # True if its caller has left. A settlement ends with the claim that it belongs to.
+    # Return True if nobody waits for the call any more. The `ack=` of a claim is dropped when the claim's caller has left.
     cdef Claim claim = (<Settlement>call).next_claim if call.kind == IS_SETTLE else None
     if claim is not None and claim._is_abandoned():
         claim.ack = None

@@ -1,8 +1,8 @@
 # Batcher: the way of operations through batches, until they end or wait again.
 
 cdef enum:
-    # If this many callers wait and nothing is in flight, they get two requests. Then the server handles one while the
-    # callers of the other run. With fewer, a second request costs more.
+    # If nothing is in flight and this many callers wait, their calls are split into two requests. The server can then apply one
+    # request while the client runs the callers of the other. For fewer callers, the second request costs more than it saves.
     MIN_HALVED = 512
 
 
@@ -27,13 +27,15 @@ cdef class Batcher:
     cdef WaitingCalls calls
     cdef list in_flight
     cdef long long sequence
-    # The error for the new messages that wait when the next batch is made.
+    # After a batch did not fit on the disk, the error with which `next_batch` fails all waiting new messages. Otherwise None.
     cdef object refusal
-    # After an exclusive batch, the calls that are not risky get one batch.
+    # The last batch was a transaction that went alone. The next one leaves out risky transactions (see `BatchFiller`) if other
+    # calls wait, so that a series of them cannot hold up those calls.
     cdef bint was_exclusive
-    # After a rollback, they go first until a batch has ended. So a caller who always fails cannot starve them.
+    # A risky transaction has rolled a batch back. Until the next batch ends, the other calls go first. Otherwise a caller who
+    # always fails could starve them (tests/model/test_pipeline.py, test_a_caller_who_always_fails_leaves_an_import_its_rate).
     cdef bint was_rolled_back
-    # The last batch with risky transactions has failed.
+    # The last batch with risky transactions has failed, so nothing is sent behind the next such batch until its reply is there.
     cdef bint expects_rollback
 
     def __init__(self, Py_ssize_t max_rows, Py_ssize_t max_size, *, bint overlaps=False, Streams streams=None):
@@ -81,7 +83,8 @@ cdef class Batcher:
         if self.streams.fences or call.stream is not None:
             self._remove_refused()
             if self.streams.lifted:
-                # The calls of a batch in flight can come back, and must meet their fences then.
+                # Keep the fences that could stop a publish in flight. If its batch is put back, that publish is checked again,
+                # and would be sent behind the failed message of its group if the fence were gone.
                 self.streams._forget_fences(min([call.made] + [(<Batch>one).first_made for one in self.in_flight]))
             if call._is_abandoned() or self.streams._refuses(call):
                 return 0
@@ -98,7 +101,8 @@ cdef class Batcher:
             self._refuse_new()
         self._remove_refused()
         if self.in_flight and self._will_likely_fail(self.in_flight[-1]):
-            # A batch behind it would be refused too, and its calls would have to wait for that reply.
+            # If the last batch in flight is rolled back, the database refuses all behind it. Their calls would only lose time
+            # by waiting for that refusal.
             return None
         while True:
             if self.calls.queued():
@@ -195,7 +199,8 @@ cdef class Batcher:
             if batch.risky:
                 self.expects_rollback = self.was_rolled_back
             if batch.admin is not None:
-                # The calls that it has blocked go before its next step.
+                # The calls that waited behind the admin operation go before its next step. Otherwise a long one, such as a
+                # purge, would block them until it ends.
                 self.calls.is_operating = False
                 self.calls.unblock()
                 if batch.admin.has_more_steps and not batch.admin._is_abandoned():
@@ -241,7 +246,8 @@ cdef class Batcher:
         cdef Py_ssize_t new = batch.new_rows
         if not (isinstance(error, DiskError) and error.is_full):
             return False
-        # Messages of streams may wait for room, but not ahead of the calls that would make it.
+        # The messages of a stream may wait until the disk has room. But new messages must fail if they hold up other calls,
+        # such as the acks that would free the space.
         holds_up = new > 0 and (new < batch.rows or not all(map(_is_new, self.calls.to_list())))
         is_final = error.is_refusal and new > 0 and (holds_up or batch.stream_calls < new)
         if is_final or not self._reduce(batch):
@@ -252,7 +258,7 @@ cdef class Batcher:
         return True
 
     cdef bint _reduce(self, Batch batch) except -1:
-        # Let the calls of a batch do less at once. Return False if they cannot.
+        # Make the next attempt at these calls smaller, after a full disk. Return False if it cannot get any smaller.
         cdef Py_ssize_t rows = min(self.max_rows, batch.rows)
         cdef bint is_smaller = rows > 1
         cdef ClaimSet claim_set
@@ -265,13 +271,15 @@ cdef class Batcher:
         for claim_set in batch.claim_sets:
             for claim in claim_set.claims:
                 is_smaller = is_smaller or claim.limit > 1
-                # Each claim starts at its own limit again, and each attempt fills the disk. So take larger steps.
+                # Divide by 4 instead of 2. Unlike `max_rows`, a lower limit ends with its claim. So each new claim repeats
+                # these attempts, and each attempt fills the disk.
                 claim.limit = max(1, claim.limit // 4)
                 claim.runs, claim.depth = min(claim.runs, claim.limit), min(claim.depth, claim.limit)
         return is_smaller
 
     cdef int _refuse_new(self) except -1:
-        # This includes those that have arrived meanwhile. A caller that retries at once would spoil each batch.
+        # Fail all waiting calls that only add messages, also those that arrived after the disk was found full. Otherwise a
+        # caller that retries at once would get into each batch, and make it fail again.
         cdef Operation call
         error, self.refusal = self.refusal, None
         for call in sorted(filter(_is_new, self.calls.writes()), key=_sequence_of):
@@ -324,7 +332,8 @@ cdef class Batcher:
             _set_deadline_unless_limited(call, deadline)
 
     cdef int _remove_refused(self) except -1:
-        # Fail the calls that were given up or are behind a fence. Each failure may stop further calls.
+        # Fail the waiting calls that their stream has given up, or that are behind a fence. Each failure can set a new fence,
+        # so repeat until nothing changes.
         cdef Operation call
         while self.streams.has_news:
             self.streams.has_news = False

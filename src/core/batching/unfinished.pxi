@@ -5,7 +5,7 @@
 cdef class Unfinished:
     """The calls of a connection that had no result at one moment. Claims do not count, because they free no message."""
 
-    # The number of the first call: of each group, of all, and of the admin operations, which may concern any group.
+    # The lowest `Operation.made` in each group, in all groups, and among the admin operations, which may concern any group.
     cdef dict first_of_group
     cdef long long first
     cdef long long first_admin
@@ -64,7 +64,8 @@ def hold_worker_claims(Batcher batcher not None):
 
 
 cdef long long _first_made(list calls) except -1:
-    # Like `Unfinished`, but without the groups, so that it is quick enough for each batch.
+    # Return the lowest `made` among these calls, except claims without `ack=`. This runs for each batch with claims, for which
+    # building an `Unfinished` with all groups would be too slow.
     cdef Operation call
     cdef long long first = LLONG_MAX
     for call in calls:

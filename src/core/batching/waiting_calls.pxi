@@ -1,7 +1,7 @@
 # WaitingCalls: the operations that are in no batch yet, in the order in which batches look at them.
 
 cdef enum:
-    # At least this many messages can pass the backlog at a time.
+    # Single publishes may pass the backlog while `front` has fewer calls than this, however small a batch is.
     MIN_PASSING = 64
 
 
@@ -13,7 +13,7 @@ cdef class WaitingCalls:
         backlog: new messages, and the calls that must stay behind one of them.
         front: the calls that go first, so that an ack does not wait for the megabytes of a producer.
         claims: those without `ack=`.
-        blocked: an admin operation and all calls behind it. While that `is_operating`, only the latter.
+        blocked: an admin operation and all calls behind it. While the operation is in flight (`is_operating`), only those calls.
         groups: the state of each group that has calls in the first two queues, or in a batch.
         is_long: the last batch had no room for the whole backlog.
     """
@@ -25,12 +25,13 @@ cdef class WaitingCalls:
     cdef bint is_operating
     cdef dict groups
     cdef bint is_long
-    # What producers have in the backlog. Once that fills a batch, single messages pass it too.
+    # The messages of streams in the backlog, and their bytes. Once they fill a batch, single publishes may pass them too.
     cdef Py_ssize_t streamed_rows
     cdef Py_ssize_t streamed_size
     cdef Py_ssize_t max_rows
     cdef Py_ssize_t max_size
-    # How many messages of the backlog have a key or a dedup id, which order them with those of other groups.
+    # How many messages in the backlog have a key or a dedup id. While there are any, no such message passes the backlog,
+    # because it could overtake one with the same key or id in another group.
     cdef Py_ssize_t named
 
     def __init__(self, Py_ssize_t max_rows, Py_ssize_t max_size):
@@ -74,9 +75,10 @@ cdef class WaitingCalls:
         if call.stream is not None:
             return False
         if not self.backlog.size():
-            # It passes nothing. But in the backlog, it would keep the next message of its group from passing.
+            # The backlog is empty, so there is nothing to pass. Use the front anyway, because a message in the backlog keeps
+            # the later calls of its group from passing whatever a producer adds next.
             return self.front.size() < MIN_PASSING and call.size * MIN_PASSING < self.max_size
-        # The limit on the front keeps single calls from taking all turns of the producer.
+        # Limit the front to about half a batch. Otherwise single publishes could fill every batch, and starve the producer.
         return ((self.streamed_rows >= self.max_rows or self.streamed_size >= self.max_size)
                 and self.front.size() < max(MIN_PASSING, self.max_rows // 2))
 
@@ -110,7 +112,7 @@ cdef class WaitingCalls:
             state.group = group
         state.count += 1
         call.group_state = state
-        # The garbage collector would scan it repeatedly while it waits.
+        # Hide the call from the garbage collector, which would otherwise scan a long backlog again and again.
         PyObject_GC_UnTrack(call)
         return 0
 
@@ -127,7 +129,8 @@ cdef class WaitingCalls:
         return 0
 
     cdef int put_back(self, list writes, list claims) except -1:
-        # Sort all calls again. Later ones of the same groups may be in front by now, or in a batch that came back first.
+        # Queue all calls again in their original order. Later calls of the same groups may have reached `front` meanwhile, or
+        # come back from another batch. They would overtake the returned calls.
         cdef list backlog = self.backlog.take_all()
         for call in backlog:
             self.count_backlog(call, -1)

@@ -45,12 +45,12 @@ cdef void _set_deadline_unless_started(Operation call, double deadline) noexcept
     if call.deadline == -INFINITY:
         call.deadline = deadline
     if call.kind == IS_SETTLE and (<Settlement>call).next_claim is not None:
-        # The attached claim has waited as long.
+        # The claim that carries this ack is in no queue itself, so it would get no deadline otherwise.
         _set_deadline_unless_started((<Settlement>call).next_claim, deadline)
 
 
 cdef void _set_deadline_unless_limited(Operation call, double deadline) noexcept:
-    # This includes an unclaim, which would otherwise delay `close` for as long as the database is away.
+    # An unclaim has no time limit, and gets one here too. Otherwise it would delay `close` for as long as the database is away.
     if call.stream is None and not -INFINITY < call.deadline < INFINITY:
         call.deadline = deadline
 
@@ -79,7 +79,8 @@ def stop_wait(Claim claim not None):
 def start_call_timeout(Claim claim not None, double now, double timeout):
     """Start the timeout of a whole claim unless it has started, and return its `call_deadline`."""
     if claim.call_deadline == -INFINITY:
-        # A claim that the core has submitted gets here only after its request, whose time counts.
+        # A claim from the fast path of `Submitter` gets here only after its first request. Keep the deadline of that request,
+        # or the caller would wait for a second timeout.
         is_timed = -INFINITY < claim.deadline < INFINITY
         claim.call_deadline = claim.deadline if is_timed else max(now, claim.wait_until) + timeout
     return claim.call_deadline

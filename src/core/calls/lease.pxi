@@ -67,18 +67,19 @@ cdef class Lease:
     cdef object _headers
     cdef object _event
     cdef bint _decoded
-    # A `Worker` has claimed it, so its settlements get `has_grace`.
+    # True if a `Worker` has claimed the lease. Its settlements then get `Operation.has_grace`.
     cdef bint _is_workers
     cdef object _decode
     cdef object _clock
     cdef str _worker
-    # For a run: the turn at the end of its token, its place in the run, and its expiry.
+    # Only the leases of a run have these: the turn at the end of the run's token, the lease's position in the run, and the
+    # expiry that they all share.
     cdef long long _run_id
     cdef Py_ssize_t _place
     cdef SharedExpiry _term
 
     def __cinit__(self):
-        # Settlements need a str, even if __init__ did not run.
+        # `Lease.__new__` skips `__init__`. Settlements use both fields as str, and do not check for None.
         self.group_id = ""
         self.token = ""
 
@@ -107,7 +108,8 @@ cdef class Lease:
         return self._expires_at if self._term is None else self._term.ends_at
 
     cdef str _sent_token(self):
-        # Parked messages have no token.
+        # A parked message has PARKED in place of a token. A lease that was made by hand with that text would match it, and
+        # could settle it. So send the empty token, which owns nothing.
         return "" if self.token == PARKED else self.token
 
     cdef int _extend(self, double ends_at) except -1:
@@ -215,14 +217,16 @@ cdef class Lease:
             try:
                 self.event
             except Exception:
-                # The error belongs to the code that reads the event.
+                # Pickling must not fail on an event that cannot be decoded. Keep the decoder, so that the code that reads the
+                # event gets the error.
                 return _lease_from_state, (self._state(), self._decode)
         return _lease_from_state, (self._state(),)
 
 
 def has_expired(Lease lease not None):
     """Return whether the `expires` of a message has passed since its first claim, so that no handler must get it."""
-    # JSON may have rounded the time. If the database disagreed, the message would be claimed again and again.
+    # The margin is there because JSON may have rounded the expiry. If the client returned a message that has not yet expired in
+    # the database, it would claim that message again and again.
     return _may_expire(lease) and <double>lease._clock() > lease._message_expiry + 1e-5
 
 
@@ -268,7 +272,7 @@ cdef void _fill_lease(Lease lease, tuple state) except *:
      lease._worker, *added) = state
     # Pickles of older versions have no key.
     lease.key = added[0] if added else None
-    # A pickle can contain anything.
+    # Repeat the checks of `__init__`, because a pickle can contain anything.
     if lease.group_id is None or lease.token is None:
         raise TypeError("group_id and token must be str, got None")
     _utf8_size(lease.group_id, "group_id")
@@ -321,7 +325,8 @@ def _seq_of(Lease lease not None, /):
 
 
 cdef list _runs_from_rows(list rows, str claim_token, bint is_workers, object decode, object clock):
-    # The rows are in order. run_start in sql/queue/followers.sql makes the same tokens.
+    # Return the leases of runs. `rows` must be sorted by group, and in claim order within each. The tokens are computed here,
+    # and must equal those that run_start in sql/queue/followers.sql has stored.
     cdef Lease lease = None
     cdef SharedExpiry term
     cdef list leases = [], row

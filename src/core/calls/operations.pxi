@@ -157,20 +157,22 @@ cdef class GroupState:
     cdef str group
     cdef Py_ssize_t count
     cdef Py_ssize_t in_backlog
-    # The `BatchFiller` that has noted the other fields.
+    # The number of the filling (`BatchFiller.number`) that `phase`, `closed` and `other_op` describe.
     cdef long long filling
     cdef int phase
     cdef bint closed
-    # The last settlement that is not an ack (-1: none). A reference to the object itself would be a cycle.
+    # The group's last settlement in that batch that is not an ack, for `_can_merge`. `other_op` is -1 if there is none. Only
+    # its fields are kept, because a reference to the settlement would be a cycle.
     cdef int other_op
     cdef str other_token
     cdef PyObject* other_many
-    # The last call of `_groups_of` that has listed it.
+    # The number of the last call of `_groups_of` that has listed this group.
     cdef long long listing
 
 
-# An operation is in a cycle once its error was raised, because the traceback refers to the caller's frame. So it must
-# not be `no_gc`. It is hidden from the garbage collector only while it waits, and after it has succeeded in a stream.
+# Once a caller raises the error of an operation, the traceback refers to the caller's frame, and so to the operation. With
+# `@cython.no_gc`, that cycle would leak. So an operation is hidden from the garbage collector only while it waits, and after it
+# has succeeded in a stream.
 cdef class Operation:
     """What one caller asked for, with its future and its deadline.
 
@@ -259,7 +261,10 @@ cdef class Operation:
         return self.stream is not None and self.made <= self.stream.given_up_to
 
     cdef bint _is_late(self, double now, double grace) except -1:
-        # No message is late before `grace`, because the time that it waits for others does not count.
+        # `grace` is one timeout after the requests last made progress. Publishes, calls of streams and calls with `has_grace`
+        # are not late before then, even if their deadline has passed. Otherwise they would time out behind a backlog that the
+        # database is still working through (tests/model/test_pipeline.py,
+        # test_an_ack_does_not_time_out_behind_the_messages_of_its_group).
         cdef bint is_due = self.deadline <= now or self._is_given_up()
         return is_due and (grace <= now or not (self.stream is not None or self.has_grace or self._only_publishes()))
 
@@ -287,7 +292,8 @@ cdef class Operation:
                 self.many.put(self.pos, error)
         elif not self._is_abandoned():
             self.is_resolved = self.future is None
-            # The fence must be there before another thread can see the error.
+            # Notify the stream first. Another thread can see the future's error at once, and must then find the fence
+            # that stops the later messages of the group.
             if self.stream is not None:
                 self._track()
                 self.stream._on_failure(self, error)
@@ -315,7 +321,8 @@ cdef class Publish(Operation):
     cdef readonly double expires
     cdef readonly Py_ssize_t size
     cdef Settlement ack
-    # A row of `publish_many` has no future. It keeps its result, and the digests of the rows before it and up to it.
+    # A row of `publish_many` has no future, so its result is kept here. With `resume=`, it also has the digest of all rows
+    # before it, and the digest that includes it (core/producers/bookmark.pxi).
     cdef object seq
     cdef bint is_duplicate
     cdef uint64_t earlier_digest
@@ -345,8 +352,8 @@ cdef class Publish(Operation):
         return Operation._succeed(self, value)
 
     cdef bint _has_options(self):
-        # List every optional field here and in `make_simple_publish`, or it is not stored. A message with `if_waiting` has a
-        # dedup id.
+        # List every optional field here and in `make_simple_publish`. A message without options is sent as its group and event
+        # only, so a missing field would be dropped. `if_waiting` needs no test, because it always comes with a dedup id.
         return (self.ack is not None or self.delay != 0 or self.rank != 0 or self.headers is not None
                 or self.dedup_id is not None or self.key is not None or self.expires != 0)
 
@@ -431,7 +438,8 @@ cdef class Claim(Operation):
     With `is_ahead`, it may leave large events in the queue. See sql/queue/ahead.sql. `ahead_of` is how many messages its
     worker's claims in flight ask for. They share the limits on bytes.
 
-    With `is_held`, it waits for the earlier calls for its groups. With `may_overtake`, only `hold_worker_claims` sets that.
+    With `is_held`, it waits for the earlier calls for its groups. A claim with `may_overtake` is held only by
+    `hold_worker_claims`.
 
     With `is_workers`, the settlements of its leases get `has_grace`, because they may wait behind a later claim.
     """
@@ -457,7 +465,7 @@ cdef class Claim(Operation):
     cdef bint is_held
     cdef readonly Settlement ack
     cdef bint ack_lost
-    # Keeps an object alive until the result is there.
+    # Keeps the claim's `ClaimFuture` alive until the result is there, so that it can unclaim a lease that nobody takes.
     cdef object keepalive
 
     def __cinit__(self):
@@ -482,7 +490,7 @@ cdef class Claim(Operation):
         self.keepalive = keepalive
 
     def follow_all(self):
-        """Count all calls so far as earlier ones. Its own acks were made after it."""
+        """Count all calls so far as earlier than this claim. Otherwise it could overtake acks that were made for it."""
         self.made = _calls_made + 1
 
     def detach_ack(self):
@@ -495,7 +503,8 @@ cdef class Claim(Operation):
         return self.group_filter is not None and self.group_filter[0] == "list"
 
     cdef bint _is_late(self, double now, double grace) except -1:
-        # The time that it waits for messages does not count while they make progress.
+        # A held claim waits behind earlier calls, and so may one with `has_grace`. Neither is late while the requests make
+        # progress. See `Operation._is_late`.
         return self.deadline <= now and (grace <= now or not (self.is_held or self.has_grace))
 
     cdef int _succeed(self, object value) except -1:
@@ -510,7 +519,8 @@ cdef class Claim(Operation):
         self.ack = None
         # The caller may send the claim again, without the `ack=`.
         self.ack_lost = False
-        # `Unavailable` promises that nothing was applied. Return an empty result instead.
+        # `Unavailable` promises that nothing was applied, but an earlier request of this claim has taken effect. So return an
+        # empty result instead.
         if self.applied and isinstance(error, Unavailable):
             return self._succeed(self.empty())
         return Operation._fail(self, error)

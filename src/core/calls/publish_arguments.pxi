@@ -65,7 +65,7 @@ cdef bytes _encoded_by_user(object encoded, bint check=True):
             raise InvalidMessage(f"the encoded event cannot be stored: {error}", "event") from None
     else:
         raise TypeError(f"encode= must return JSON text as str or bytes, got {type(encoded).__name__}")
-    # Invalid UTF-8 would fail the whole batch.
+    # Bytes are checked even without `check`. Invalid UTF-8 in one event would fail all calls of its batch.
     return _checked_json(data, "the encoded event must be JSON text") if check or type(encoded) is bytes else data
 
 
@@ -76,11 +76,13 @@ cdef Publish _simple_publish(str group, bytes data):
             f"event must have at most {MAX_EVENT:,} bytes as JSON, got {len(data):,}; store large data elsewhere and "
             "publish its address", "event")
     if PyBytes_AS_STRING(data)[0] == c'z':
-        # Nobody has checked the text of an orjson.Fragment or of `model_dump_json`. It must not look compressed.
+        # A stored event that begins with 'z' is read as compressed. Valid JSON never begins so, but nobody has checked the text
+        # of an orjson.Fragment or of `model_dump_json`.
         raise InvalidMessage("event must be JSON text, got text that begins with 'z'", "event")
     cdef Publish call = Publish.__new__(Publish)
     call.group = group
-    # A result of orjson keeps a buffer of several times its size, which the limit of the streams would not see.
+    # Copy the bytes, because orjson does not shrink the buffer of its result. Waiting messages would use several times the
+    # memory that the limit of the streams counts. https://github.com/home-assistant/core/pull/181245 describes the cause.
     call.data = PyBytes_FromStringAndSize(PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
     call.size = len(data) + len(group) + 16
     return call

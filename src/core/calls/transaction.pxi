@@ -95,7 +95,7 @@ cdef class Transaction(Operation):
         return (len(self.settlements) + len(self.publishes)) or 1
 
     cdef bint _needs_any(self, set lost) except -1:
-        # None means all acks.
+        # Return whether one of its acks is at a position in `lost`. If `lost` is None, every ack counts as lost.
         return any([lost is None or place in lost for place in self._positions_of(True)])
 
     cdef list _positions_of(self, bint acks):
@@ -104,8 +104,9 @@ cdef class Transaction(Operation):
         return [one.position for one in self.settlements if (one.op == OP_ACK) == acks]
 
     cdef list _new_ids(self):
-        # The dedup ids that must be new, or the user's statements would run again. Those of messages with `if_waiting` are
-        # always new, and the statements run whether a message with that key waits or not.
+        # Return the dedup ids for which the request must fail if they are known. Otherwise a repeated publish would skip its
+        # message, but run the user's statements again. Ids of messages with `if_waiting` are left out. They are always new, and
+        # the statements run whether a message with that key waits or not.
         cdef Publish publish
         if not self.statements or self.settlements or self.reader is not None or self.stream is not None:
             return []
@@ -127,7 +128,7 @@ cdef class Transaction(Operation):
         return (<Operation>(self.settlements or self.publishes)[0])._is_abandoned()
 
     cdef int _read_result(self, object text) except -1:
-        # The request was applied.
+        # The request was applied. If the reader cannot convert the result, only this transaction gets the error.
         try:
             answer = None if self.reader is None else self.reader.answer(text)
         except Exception as error:

@@ -4,8 +4,9 @@ cdef extern from "Python.h":
     int PY_VERSION_HEX
     PyObject* PyThreadState_GetDict()
 
-# In Python 3.11, asyncio.get_running_loop makes a system call to notice forks. A publish would take half as long again.
-# So the loop is read from the thread's state there, and forks are counted.
+# In Python 3.11, asyncio.get_running_loop calls getpid() to notice forks (CPython, Modules/_asynciomodule.c,
+# `get_running_loop`). That system call would make a publish take half as long again. So for this version, `_running_loop` reads
+# asyncio's entry in the thread's state itself, and `note_fork` counts the forks.
 cdef bint _READS_THREAD_STATE = PY_VERSION_HEX < 0x030C0000
 cdef str _RUNNING_LOOP_KEY = "__asyncio_running_event_loop__"
 cdef long long _forks = 0

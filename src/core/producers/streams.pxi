@@ -1,4 +1,4 @@
-# Streams: the calls of producers that do not wait for each commit. docs/design.md has their rules.
+# Streams: the calls of producers that do not wait for each commit. docs/internals/design.md has their rules.
 #
 # They are in the core so that no signal can interrupt a change of their state.
 
@@ -92,7 +92,7 @@ cdef class Streams:
     cdef object lifted
     # Each running `publish_many`, with the number of the last call before it.
     cdef dict running
-    # Calls that wait in the batcher may have to fail.
+    # True if waiting calls may have to fail, as after a new fence. `Batcher._remove_refused` then checks them all.
     cdef bint has_news
 
     def __init__(self, Py_ssize_t max_count=0, Py_ssize_t max_size=0, bint ignores_lost=False):
@@ -134,7 +134,8 @@ cdef class Streams:
         if fence.lifted_at == LLONG_MAX:
             fence.lifted_at = _calls_made + 1
             self.lifted.append(fence)
-            # These calls were made before the program saw the error, although their next rows are not.
+            # A running `publish_many` was called before the program saw the error, but makes its next rows after `lifted_at`.
+            # It keeps the fence, or those rows would be stored although an earlier message of their group is missing.
             for stream, made in self.running.items():
                 if fence.made <= made:
                     (<RowStream>stream).inherited[fence.group] = fence
@@ -155,7 +156,8 @@ cdef class Streams:
         return fence
 
     cdef int _forget_fences(self, long long made) except -1:
-        # Calls arrive in their order. So once a later one is here, a lifted fence has stopped all that it must.
+        # Drop the lifted fences that cannot stop a call with the number `made` or higher. Calls reach the batcher in the order
+        # of their numbers, so no call that such a fence must stop is still to come.
         cdef Fence fence
         while self.lifted and (<Fence>self.lifted[0]).lifted_at <= made:
             fence = self.lifted.popleft()
@@ -165,7 +167,7 @@ cdef class Streams:
         return 0
 
     cdef bint _refuses(self, Operation call) except -1:
-        # Fail a call that must not be sent, and return whether it was one.
+        # Fail the call if its stream has given it up, or if it is behind a fence. Return whether it has failed.
         cdef Publish publish
         cdef Fence fence
         cdef Stream owner
@@ -185,13 +187,15 @@ cdef class Streams:
                 if fence is None:
                     continue
             if call.stream is None:
-                # Its caller waits, and gets the error now. It can be any of the owners.
+                # The caller waits for this call, so the error below reports the failure and lifts the fence. The call does not
+                # say which thread or task made it, so lift the fence for all its owners.
                 self._lift(fence)
                 for owner in fence.owners:
                     owner._lift(fence)
             elif not call.stream.is_background:
                 (<RowStream>call.stream).fences.add(fence)
-            # A worker repeats an ack that is unavailable. After another error, it would run the handler again.
+            # A transaction with a settlement gets `Unavailable` whatever the cause, because a worker then sends it again. After
+            # any other error, the worker would run the handler again.
             call._fail(fence._refusal(call.kind == IS_TRANSACTION and bool((<Transaction>call).settlements)))
             return True
         return False
@@ -214,7 +218,8 @@ cdef class Stream:
     cdef public Failures failures
     cdef readonly object reason
     cdef long long given_up_to
-    # The fences that its thread or task does not know of, by group. They stop it even if another one has lifted them.
+    # By group, the fences whose error this stream's thread or task has not got yet. They stop its messages even if another
+    # thread has lifted them. Otherwise it would continue without knowing that a message is missing.
     cdef dict unseen
 
     def __init__(self, Streams streams not None, double timeout):
@@ -288,7 +293,8 @@ cdef class Stream:
         return self.streams._lift(fence)
 
     cdef Fence _lift_group(self, str group, long long made):
-        # Lift the fences that stop its next message of a group, if they began up to this number. Return one of them.
+        # Lift the fences that would stop this stream's next message of a group, if the number of their failed message is at
+        # most `made`. Return one of them, or None.
         cdef Fence found = None, fence = self.streams.fences.get(group)
         if fence is not None and fence.made <= made and fence.lifted_at == LLONG_MAX:
             self._lift(fence)

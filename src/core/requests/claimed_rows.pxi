@@ -15,7 +15,8 @@ cdef list _json_list(object text, Py_ssize_t length, str what):
 
 
 cdef list _lease_row(list small, object event, object published_at, object lock_expiry):
-    # `small` has the fragment small_fields, the priority and the turn.
+    # Return a row in the order of wire.pxi. `small` has the values of the fragment small_fields (sql/queue/claim.sql), then the
+    # priority and the turn.
     seq, group, rank, headers, key, attempts, expires, priority, turn = small
     return [seq, group, event, rank, headers, published_at, key, attempts, lock_expiry, priority, turn, expires]
 
@@ -50,7 +51,8 @@ cdef Lease _read_lease(object small, object event, object published_at, double l
 
 
 cdef list _unpacked_leases(list rows, double lock_expiry):
-    # Turn the rows of claim_heads into leases. Those of all other claims have a column for each field, and stay rows.
+    # Turn the rows of claim_heads, which have three columns, into leases. Other statements return a column for each field.
+    # Their rows stay as they are.
     cdef list found = []
     try:
         for row in rows:
@@ -104,13 +106,13 @@ cdef int _add_followers(list rows, list head, object text) except -1:
 
 
 cdef list _taken_lease(list fields, object lock_expiry):
-    # The same for the fields of the view `taken`.
+    # Return a row like that of `_lease_row`, from the JSON list of the view `taken` or `granted` (sql/schema.sql).
     *small, event, seconds, rest = fields
     return _lease_row(small, event, _exact_time(seconds, rest), lock_expiry)
 
 
 cdef object _exact_time(object seconds, object rest):
-    # See the fragment exact_time.
+    # Join the two integers that the fragment exact_time (sql/queue/stored.sql) makes of a time, because JSON would round it.
     if seconds is None:
         return None
     if type(seconds) is not int or type(rest) is not int:
@@ -119,7 +121,7 @@ cdef object _exact_time(object seconds, object rest):
 
 
 cdef int _check_run_row(object row) except -1:
-    # A lease row with the due time before its last field.
+    # A row of a run is a lease row with one more field before the last one: the due time, or the position in the run.
     if (type(row) is not list or len(<list>row) != CLAIMED_FIELDS + 1 or type(row[TURN]) is not int
             or not _is_number(row[DUE]) or not _is_optional_number(row[DUE + 1])):
         raise MalformedReply("a row of a run is not what it should be")

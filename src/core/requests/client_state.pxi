@@ -1,17 +1,21 @@
 # ClientState: what a client remembers from one request to the next. It decides which statements the next program has.
 
 cdef enum:
-    # When a line has needed a request, this many more serve the lines too. That saves a second request after each ack.
+    # Groups that wait for a limit stand in its line, and extra statements let them out (sql/queue/lines.sql). Once a reply
+    # shows that these are needed, this many requests include them. Otherwise each ack that frees a place would cost a second
+    # request.
     LINE_REQUESTS = 16
-    # Else one does after this many replies, so that a busy worker asks for its groups too.
+    # While a line exists but no claim lacks work, one request includes them after this many replies. Otherwise a worker that is
+    # busy with other groups would never ask for those in the line.
     QUIET_REPLIES = 16
-    # A refused `LoneProgram` costs a Raft entry, so the next ones are left out. Their number grows with each refusal, unless
-    # enough have succeeded in between to pay for it.
+    # A refused `LoneProgram` costs a Raft entry, so the next calls get their fuller form at once. Their number grows with each
+    # refusal. It starts again at INITIAL_LONE_SKIPS if LONE_SUCCESSES lone programs have succeeded in between.
     INITIAL_LONE_SKIPS = 16
     MAX_LONE_SKIPS = 1024
     LONE_SUCCESSES = 16
 
-# While a client only publishes, it asks for the time and the hint once in this many seconds, or requests.
+# The statement `outcome` returns the queue's time and the hint. A client that only publishes leaves it out, but sends it again
+# after this many seconds or requests, so that it still notices due timers.
 cdef double OUTCOME_SECONDS = 0.5
 cdef int OUTCOME_REQUESTS = 64
 
@@ -22,17 +26,20 @@ cdef class ClientState:
 
     # How many more requests with claims serve the lines.
     cdef int line_requests
-    # True if the last of them succeeded, so that the database has the objects of sql/queue/lines.sql.
+    # True if the last request that served the lines succeeded. The database then has the objects of sql/queue/lines.sql, and
+    # the next such request need not create them.
     cdef bint has_line_objects
     cdef int quiet_replies
     # How many more publishes may leave out `outcome`, and until when.
     cdef int outcomes_to_skip
     cdef double next_outcome_at
-    # How many lone calls the last refusal has excluded, how many of them are left, and how many were tried since.
+    # How many calls skip their `LoneProgram` after the last refusal, how many of these skips are left, and how many lone
+    # programs were sent since that refusal.
     cdef int lone_skips
     cdef int lone_skips_left
     cdef long long lone_tries
-    # If the last request was a lone claim: the token of its message, the hint after its ack, and until when that is recent.
+    # lone_ack returns no hint. So if the last request was a lone claim, keep the token of its message, the hint that will be
+    # true after its ack, and the time at which that hint is too old.
     cdef object claimed_token
     cdef object hint_after_ack
     cdef double hint_until
@@ -58,7 +65,8 @@ cdef class ClientState:
         return 0
 
     cdef object take_claimed_token(self, double now):
-        # Return the token whose ack needs no new hint, or None. Any other request may outdate that of the claim.
+        # Return the token of the last lone claim if its hint is still recent, else None. Forget it in any case, because the
+        # request that is being made may outdate that hint.
         token, self.claimed_token = self.claimed_token, None
         return token if now < self.hint_until else None
 
@@ -69,7 +77,8 @@ cdef class ClientState:
         # Count a request that serves the lines, and return whether their objects exist.
         cdef bint existed = self.has_line_objects
         self.line_requests -= 1
-        # The reply sets this again. If there is none, a restore may have removed the objects.
+        # `Program.replies` sets this again. If the request fails, a restore may have removed the objects, so the next request
+        # creates them.
         self.has_line_objects = False
         return existed
 
@@ -82,7 +91,8 @@ cdef class ClientState:
         return True
 
     cdef object take_hint(self, object hint, bint found_too_few):
-        # Return the hint without what it says of limits. If the next group can be tried, there may be work for any claim.
+        # Note from a hint whether the next requests must serve the lines, and return it without the bits for limits (wire.pxi).
+        # A line that is due may let out a group of any priority, so the result then has the highest one.
         if hint is None:
             return None
         if hint + 1 < GROUPS_WAIT:

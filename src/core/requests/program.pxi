@@ -100,7 +100,8 @@ cdef class Program(StatementList):
         return 0
 
     cdef int _ack(self, list acks) except -1:
-        # None keeps the position of an ack that other statements apply.
+        # An item of `acks` is None if `_ack_with_ordered` applies that ack itself. The gap must stay, because the reply names
+        # lost acks by their positions.
         cdef Request request
         seqs = _seqs_of(acks, self.texts.as_json)
         self._add(ACK_VERDICT, [seqs, self.lane, _by_token(acks, self.texts.as_json)])
@@ -141,7 +142,7 @@ cdef class Program(StatementList):
                 expires = expires or request.expires
                 if request.dedup_ids is not None:
                     dedups = True
-                    # `RequestGroup` has only requests with the same window.
+                    # A hub merges only requests with the same dedup window (`RequestGroup`), so this one holds for all.
                     window = request.window
                     new_ids += request.new_ids
                 ids.append(request.dedup_ids or _json([(None,)] * request.publish_count))
@@ -157,7 +158,8 @@ cdef class Program(StatementList):
                 self._add(PUBLISH_PLAIN, [_events_by_group(messages, self.texts.as_json)])
             self._add(PUBLISH_GROUPS, [names])
             return 0
-        # With `if_waiting`, an event can end up in another message than that of its row.
+        # publish_bound_events finds each message by the position of its row. With `if_waiting`, a row may replace the event of
+        # an older message instead, so large events must stay in their rows.
         bound = [] if if_waiting else _take_large_events(messages)
         rows = _json(messages)
         if dedups:
@@ -191,7 +193,8 @@ cdef class Program(StatementList):
                 shared.setdefault(one._key(), []).append(one)
         if not shared:
             return 0
-        # Each statement has its first claim set, and the number of groups that it takes.
+        # Claim sets with the same key share their statements. Each choice is the first such set, and how many groups they all
+        # want.
         choices = [(sets[0], _groups_wanted(sets)) for sets in shared.values()]
         wanted = sum([limit for _, limit in choices])
         self.serves_lines = self.texts.state.serves_lines()
@@ -242,7 +245,8 @@ cdef class Program(StatementList):
             asks[key] = asks.get(key, 0) + count
         for _, (kind, groups) in asks:
             if kind is not None:
-                # A limit with the same prefix as the claim is not around it, so drop the last character.
+                # line_pick picks the lines of all limits that cover one of `names`. For a claim of a prefix, only wider limits
+                # count. So drop its last character, or a limit with the very same prefix would match too.
                 names += _loads(groups) if kind == "list" else [_loads(groups)[0][:-1]]
         self._add(LINE_PICK, [wanted + EXTRA_GROUPS_TO_WAKE, _json(names)])
         self._add(LINE_GATHER, [])
@@ -346,10 +350,11 @@ cdef class Program(StatementList):
         if request.is_admin:
             _check_operated(row)
             return [_reply(row, 0, set(), set(), {}, [], row)]
-        # Merged requests always have a base. The row of an empty request has neither a base nor a verdict.
+        # A row that is read again has no verdict if a hub has merged the request and nothing was lost. Neither has the row of
+        # an empty request, which must not count as a success. Only the merged request has a base.
         merged = again and row[RESULT_BASE] is not None
         lost_acks = _positions(row[RESULT_LOST_ACKS], acks, True, merged)
-        # A request on a user table keeps something else there.
+        # A request on a user table keeps other data in the lane's column lost_n, which must not be read as positions.
         lost_others = _positions(row[RESULT_LOST_OTHERS], others, False, merged) if request.before_publishes is None else set()
         known = _dedup_seqs(slots[self.dedup_slot], publishes) if self.dedup_slot >= 0 else {}
         return self._split(row, lost_acks, lost_others, known, self._claimed(slots, row[RESULT_TIME]))
@@ -420,7 +425,8 @@ cdef object _join(list texts):
 
 
 cdef list _shift_acks(list rows, Py_ssize_t before):
-    # A message names the ack that it depends on by its position.
+    # A message names the ack that it depends on by its position. In a merged transaction, `before` acks of other requests come
+    # first, so add that number.
     return [row if row[TIED_ACK] is None else _with_field(row, TIED_ACK, row[TIED_ACK] + before) for row in rows]
 
 
@@ -437,7 +443,8 @@ cdef list _in_turn(list sets):
 
 
 cdef set _part(set positions, Py_ssize_t start, Py_ssize_t count):
-    # The positions of one request. -1-position stays next to position.
+    # Return the positions that belong to one of the merged requests, counted from its `start`. An ack that was out of order is
+    # also listed as -1-position, so negative items move the other way.
     cdef set found = {at - start for at in positions if start <= at < start + count}
     return found | {at + start for at in positions if start <= -1 - at < start + count}
 

@@ -15,7 +15,8 @@ def shortest_program(StatementTexts texts not None, Request request not None, do
         program = _stored_program(texts, request)
         program._publish_plain(request, now)
         return program
-    # This client does more than publish, so its claims may wait for the next hint.
+    # A client that only publishes leaves out the statement `outcome`, and gets no hints. This client does more, and its claims
+    # may be waiting for a hint. So its next publish must ask for one.
     texts.state.outcomes_to_skip = 0
     if _is_one_ack_or_claim(request, texts.state):
         lone = _lone_ack_or_claim(texts, request, claimed_token)
@@ -44,7 +45,8 @@ cdef LoneProgram _lone_ack_or_claim(StatementTexts texts, Request request, objec
 
 cdef LoneProgram _lone_nack_or_extend(StatementTexts texts, Request request):
     seq, token, group, op, seconds = _loads(request.others)[0]
-    # A list has an error, or says that the attempt does not count.
+    # The argument is a list instead of seconds if the nack has an error text, or does not count the attempt. lone_nack can
+    # store neither.
     if op not in (NACK, PARK, EXTEND) or type(seconds) is list or not (_stays_text(token) and _stays_text(group)):
         return None
     if op == NACK:

@@ -29,7 +29,7 @@ STATEMENTS = tuple([name.lower() for name in _Statement.__members__])
 # For each statement, the position of `now` in [text, *parameters], or None.
 cdef tuple NOW_POSITIONS = tuple([
     1 + PARAMETERS[name].index("now") if "now" in PARAMETERS.get(name, ()) else None for name in STATEMENTS])
-# How the fragment has_prefix reads the length of the prefix, which is the first of the bounds.
+# The SQL with which the fragment has_prefix computes the length of a prefix. `for_prefix` replaces it with a number.
 cdef str PREFIX_LENGTH = f"length(?{1 + BOUNDS}->>0)"
 
 cdef enum:
@@ -125,7 +125,8 @@ cdef class StatementList:
         return 0
 
     cdef int _add_timed(self, int statement, list parameters) except -1:
-        # The statement must be in `PARAMETERS`. `statements` replaces the value of its `now`.
+        # Add a statement that has the parameter `now`, which `statements` sets for each sending. It must be listed in
+        # `PARAMETERS`, which says where that parameter is.
         self._add(statement, parameters)
         self.timed.append((self.sql[-1], NOW_POSITIONS[statement]))
         return 0

@@ -26,7 +26,8 @@ cdef class StoredProgram(Program):
             self._publish()
         if not self.texts.state.skips_outcome(now):
             return self._add(OUTCOME, [self.lane])
-        # In both cases, one statement for the groups follows the last insert.
+        # The seqs come from `last_insert_id` of the last insert of messages. In both branches above, that is the statement
+        # before the last one.
         self.insert_slot = len(self.sql) - 2
         return 0 if is_single else self._add(SINGLE_END, [])
 
@@ -41,7 +42,8 @@ cdef class StoredProgram(Program):
         if not request.claims:
             return 0
         claim = request.claims[0]
-        # `replies` moves the lease to the first slot, because the last one has the outcome.
+        # One statement returns both the lease and the outcome. `replies` expects the outcome in the last slot, so
+        # `general_slots` moves the lease to the first.
         self.claim_slots.append((0, request.claims))
         kind, groups = claim._kind(), claim._chosen()
         parameters = [claim.token, claim.visibility, groups, self.lane]
@@ -62,7 +64,8 @@ cdef class StoredProgram(Program):
         if self.insert_slot is not None:
             last_seq = results[self.insert_slot].get("last_insert_id")
             if type(last_seq) is int and last_seq > 0:
-                # The queue's time is at least that of the client.
+                # Without `outcome`, the reply has no time. The request has moved the queue's time to at least `now`, so report
+                # that.
                 slots[-1] = [[_json([request.number, last_seq - request.publish_count, None, None]), self.now, None]]
         elif slots[-1] and not request.publish_count:
             row = slots[-1][0]
@@ -78,5 +81,6 @@ cdef class StoredProgram(Program):
 
 
 cdef bint _stays_text(str parameter) except -1:
-    # rqlite turns a parameter such as x'61' into a blob, even with spaces around it.
+    # Return True if rqlite will bind this parameter as text. It turns a text such as x'61' into a blob, even with spaces around
+    # it (rqlite v10.2.7, http/request_parser.go, `makeParameter`, and db/state.go, `ParseHex`).
     return not parameter.rstrip().endswith("'")

@@ -39,14 +39,15 @@ cdef enum:
 # The claims ahead of a worker's handlers share AHEAD_BYTES of events, and MAX_LARGE events that exceed their share.
 AHEAD_BYTES, MAX_LARGE = 16 << 20, 16
 
-# The events of a `claim_run` end after this many bytes, because SQLite limits the length of a text. Those of a worker's runs
-# end after AHEAD_BYTES.
+# A `claim_run` takes no more messages after this many bytes of events. They are returned as one text, which SQLite limits to 1
+# GB (SQLITE_MAX_LENGTH in its source). The runs of a worker end after AHEAD_BYTES.
 RUN_BYTES = 256 << 20
 
 # What a parked message has instead of a token.
 cdef str PARKED = "__parked__"
 
-# What stands between the fields and the event of each follower of a run. JSON text has no control characters.
+# run_claim returns the followers of a run as one text, with this between their fields and events. JSON text cannot contain
+# these control characters.
 cdef str SEPARATOR = "\x1e\x1d"
 
 # The error of a statement of sql/queue/lone.sql that leaves its request to a fuller form.
@@ -65,7 +66,7 @@ ROWS = {
     # `_full_row`. `ack` is the position of the ack that the message depends on. Only some rows have the last two
     # fields. Plain messages on their way to a hub have only the first two.
     "publish": ("group", "event", "rank", "delay", "headers", "dedup_id", "ack", "key", "if_waiting", "expires"),
-    # How the next two rows begin. Only leases of a run have a turn.
+    # The fields with which "ack" and "settle" begin. Both have their last field, the turn, only for the lease of a run.
     "lease": ("seq", "token", "group"),
     # `_ack_row`
     "ack": ("seq", "token", "group", "turn"),
@@ -93,7 +94,7 @@ cdef Py_ssize_t DEDUP_ID = ROWS["publish"].index("dedup_id")
 cdef Py_ssize_t TIED_ACK = ROWS["publish"].index("ack")
 cdef Py_ssize_t IF_WAITING = ROWS["publish"].index("if_waiting")
 cdef Py_ssize_t EXPIRES = ROWS["publish"].index("expires")
-# The three lengths of such a row.
+# The three lengths of a "publish" row: a plain message, one with options, and one with `if_waiting` or `expires`.
 cdef Py_ssize_t PLAIN_ROW = ROWS["publish"].index("rank")
 cdef Py_ssize_t FULL_ROW = IF_WAITING
 cdef Py_ssize_t LONG_ROW = len(ROWS["publish"])
@@ -130,7 +131,8 @@ cdef enum:
     SEQ, GROUP_ID, EVENT, RANK, HEADERS, PUBLISHED_AT, KEY
     # A claim also returns these (the fragment `claimed`). Hubs of earlier releases omit the last one.
     ATTEMPTS, LOCK_EXPIRY, PRIORITY, TURN, MESSAGE_EXPIRY, CLAIMED_FIELDS
-    # The rows of a run have the due time before it, or their place in the run. Both give the order within a rank.
+    # The rows of a run have one more field before MESSAGE_EXPIRY: the due time, or the position in the run. Either gives the
+    # order within a rank.
     DUE = MESSAGE_EXPIRY
     # The length of the JSON list that `_lease_row` unpacks.
     SMALL_FIELDS = 9
