@@ -27,7 +27,7 @@ ALTER TABLE rqfast_schema ADD COLUMN revision INT NOT NULL DEFAULT 0
 
 -- name: registry_add
 -- parameters: queue, version
--- Fails and rolls everything back if another process was faster.
+-- If another process has created the queue first, this fails and rolls the whole creation back.
 INSERT INTO rqfast_schema(queue,version) VALUES(:queue,:version)
 
 -- name: messages
@@ -65,7 +65,8 @@ ALTER TABLE {messages} ADD COLUMN headers TEXT
 ALTER TABLE {messages} ADD COLUMN published_at REAL
 
 -- name: groups_ready_at
--- When the group can be claimed, see the fragment ready_at. May be too early, but never late.
+-- When the group can be claimed, or 0 for now (the fragment ready_at). It may be too early, because claims check the
+-- group again. It must never be late, or claims would miss the group.
 ALTER TABLE {groups} ADD COLUMN ready_at REAL NOT NULL DEFAULT 0
 
 -- name: groups_turn
@@ -92,8 +93,8 @@ CREATE INDEX {g_ready} ON {groups}(turn) WHERE ready_at=0
 CREATE INDEX {g_pri} ON {groups}(priority,turn) WHERE ready_at=0 AND priority<>0
 
 -- name: g_due
--- Blocked groups, by the time when they are ready. (With ready_at>0 the planner would use a range, and scan it if
--- statistics say that it is small.)
+-- Blocked groups, by the time when they are ready. The condition is not ready_at>0. Each query must repeat it, and
+-- SQLite would take that for a range of the index, which it scans if the statistics say that it is small.
 CREATE INDEX {g_due} ON {groups}(ready_at) WHERE ready_at<>0
 
 -- name: state
@@ -270,7 +271,8 @@ ALTER TABLE {state} ADD COLUMN next_timer REAL
 
 -- name: state_kept_since
 -- since: 4.7
--- Since when the history was complete when `keep` was last set. NULL if it is off, or if an older client turned it on.
+-- The time since which the history has no gaps, as of the last change of `keep`. NULL if the history is off, or if an
+-- older client turned it on.
 ALTER TABLE {state} ADD COLUMN kept_since REAL
 
 -- name: schedules
@@ -319,7 +321,8 @@ CREATE TABLE {limit_counts}(
 
 -- name: limit_sizes
 -- since: 4
--- The lengths of all these prefixes. A group's limits are found by its beginnings of these lengths.
+-- The lengths of the prefixes of all limits. To find a group's limits, a statement cuts its id to each of these lengths
+-- and looks that up, instead of comparing the id with every limit.
 CREATE TABLE {limit_sizes}(size INTEGER PRIMARY KEY)
 
 -- name: limit_claims
@@ -359,17 +362,18 @@ ALTER TABLE {messages} ADD COLUMN started INT
 
 -- name: messages_crashes
 -- since: 4.6
--- How many crashes had counted for the message before that start.
+-- How many crashes the message had before the attempt in `started` began.
 ALTER TABLE {messages} ADD COLUMN crashes INT
 
 -- name: messages_valid_until
 -- since: 4.9
--- A message that was claimed in time can lose its `expires`. This keeps it for the history (the fragment keep_expiry).
+-- The original `expires` of a message, for the history. Statements clear or overwrite `expires` once the message has
+-- been claimed in time (the fragment keep_expiry).
 ALTER TABLE {messages} ADD COLUMN valid_until REAL
 
 -- name: crashed
 -- since: 4.6
--- The same for rows of user tables (worker/sources/inbox_crashes.py).
+-- The failures and crashes of rows in user tables, which have no columns for them (worker/sources/inbox_crashes.py).
 CREATE TABLE {crashed}(
     name TEXT PRIMARY KEY,
     failures INT NOT NULL,
@@ -409,7 +413,7 @@ CREATE INDEX {x_died} ON {dead}(died_at,seq,group_id)
 
 -- name: tracebacks
 -- since: 4.1
--- Where the handlers of dead letters failed. It is no part of their `error`, which programs compare and parse.
+-- The tracebacks of dead letters. They are not part of the column `error`, because programs compare and parse that.
 CREATE TABLE {tracebacks}(seq INTEGER PRIMARY KEY, traceback TEXT NOT NULL)
 
 -- name: tracebacks_drop
@@ -421,7 +425,8 @@ END
 
 -- name: selections
 -- since: 4.1
--- Which groups the subscriptions of each worker match. Older clients refuse new keys in the `about` of a worker.
+-- Which groups the subscriptions of each worker match. This is not in the column `about` of {workers}, because older
+-- clients refuse new keys there.
 CREATE TABLE {selections}(
     id TEXT PRIMARY KEY,
     seen_at REAL NOT NULL,  -- that of the worker, unless an older one has taken over its id
@@ -430,7 +435,8 @@ CREATE TABLE {selections}(
 
 -- name: reports
 -- since: 4.7
--- What workers have served. It outlasts them, so that operators see a subscription that has no worker.
+-- The subscriptions that workers have served. A row outlasts its workers, so that operators see a subscription that has
+-- no worker left.
 CREATE TABLE {reports}(
     digest TEXT PRIMARY KEY,  -- of the subscriptions. Workers with the same ones share a row.
     started_at REAL NOT NULL,
@@ -506,7 +512,8 @@ CREATE TABLE {ended}(prefix TEXT PRIMARY KEY) WITHOUT ROWID
 
 -- name: limit_ends
 -- since: 4.5
--- It is a trigger, so that it also covers the removals of older clients.
+-- Note a removed limit in {ended} if groups still wait for it, or they could wait forever. It is a trigger, so that it
+-- also covers the removals of older clients.
 CREATE TRIGGER {limit_ends} AFTER DELETE ON {limits} WHEN EXISTS(SELECT 1 {in_line(OLD.prefix)}) BEGIN
     INSERT OR IGNORE INTO {ended} VALUES(OLD.prefix);
     UPDATE {state} SET next_timer=t;
@@ -559,7 +566,7 @@ WHERE g.ready_at=0 AND g.priority<>0 AND {really_claimable}
 
 -- name: named
 -- since: 4.1
--- The same for claims that name their groups, which are found by id.
+-- Groups that can be claimed, for claims that name their groups and find them by id.
 CREATE VIEW {named} AS
 SELECT g.priority AS priority, g.turn AS turn, g.rowid AS r, g.group_id AS id
 FROM {groups} g INDEXED BY {g_key}
@@ -567,13 +574,15 @@ WHERE g.ready_at<={t} AND {really_claimable}
 
 -- name: unblocked
 -- since: 4.1
--- The same for claims that test ready_at themselves, to use the index of a prefix.
+-- Like {named}, but without the test of ready_at. A claim of a prefix makes that test itself, in the form that the
+-- index of the prefix needs.
 CREATE VIEW {unblocked} AS
 SELECT priority, turn, g.rowid AS r, group_id AS id, ready_at, waits_for FROM {groups} g WHERE {really_claimable}
 
 -- name: keyed
 -- changed: 4
--- What clients without revision 1 use instead of {named}. It lets a waiting group jump its line.
+-- Clients from before version 4.1 of the tables use this instead of {named}. It lets a group that waits for a limit
+-- jump its line.
 CREATE VIEW {keyed} AS
 SELECT g.priority AS priority, g.turn AS turn, g.rowid AS r, g.group_id AS id
 FROM {groups} g INDEXED BY {g_key}
@@ -609,12 +618,13 @@ max(0,min(
 
 -- name: allowed
 -- since: 4
--- Claims use the view {room} instead, which needs an index that only queues with limits have.
+-- How many more claims each limit allows, and until when. Claims use the view {room} instead, which needs an index that
+-- only queues with limits have.
 CREATE VIEW {allowed} AS SELECT l.prefix, {places_and_until({running_under(l)})} FROM {limits} l
 
 -- name: refunding
 -- since: 4.1
--- A procedure, like {opening}.
+-- A procedure, like {opening}. Inserting a row into this view runs refunding_do with these arguments.
 CREATE VIEW {refunding}(prefix,at,count) AS SELECT 0,0,0 WHERE 0
 
 -- name: refunding_do
@@ -679,7 +689,8 @@ CREATE VIEW {acking}(lane,number,t,seq,token,group_id,turns) AS SELECT 0,0,0,0,0
 -- name: acking_do
 -- since: 4.1
 -- given: t
--- Begin a request, and ack one message. Only the DELETE could be taken for that of a legacy worker.
+-- Begin a request, and ack one message. busy is set only around the DELETE, because the triggers of compat.sql would
+-- take that for the ack of a legacy worker.
 CREATE TRIGGER {acking_do} INSTEAD OF INSERT ON {acking} BEGIN
     REPLACE INTO {lane}(lane,n,at,lost_a) VALUES(:lane,{next_number},{t},ifnull((SELECT '[]' {own_message}),'[0]'));
     UPDATE {state} SET t={t},turn=turn+:turns,busy=1;

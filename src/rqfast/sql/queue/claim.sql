@@ -13,8 +13,10 @@ UPDATE {groups} INDEXED BY {g_key} SET ready_at=iif(waits_for IS NULL,0,{LIMITED
     SELECT f.group_id FROM {groups} f INDEXED BY {g_due}
     WHERE f.ready_at<>0 AND f.ready_at<={t}
     ORDER BY f.ready_at,f.rowid
-    -- A little more than the claims need, so 100,000 groups at once do not stall a commit.
-    LIMIT :count+0  -- With a bare parameter, SQLite would compile the statement twice.
+    -- :count is a little more than the claims need. Waking 100,000 groups at once would stall the commit.
+    -- Without +0, SQLite would compile the statement again once :count is bound, to plan with its value
+    -- (SQLite 3.53.2, `sqlite3ExprIsInteger`, called by `computeLimitRegisters`).
+    LIMIT :count+0
 )}
 
 -- fragment: stamp
@@ -78,7 +80,8 @@ SELECT turn, r, id FROM {high} WHERE priority={x}
 until={t}+:visibility AND turn={turn}
 
 -- fragment: claimed_priority
--- In RETURNING a column loses its collation, so it needs the CAST to use the index.
+-- The priority of a returned message's group. In RETURNING, a column loses its collation. Without the CAST, SQLite
+-- would not use the index of {groups} to find the group.
 (SELECT max(g.priority,0) FROM {groups} g WHERE g.group_id=CAST({messages}.group_id AS TEXT))
 
 -- fragment: claimed
@@ -99,7 +102,8 @@ locked_by=:token, lock_expiry={t}+:visibility, attempts=attempts+1
 -- Lease the head of each group just stamped, and return it. head_seq is the column h of the view {served}.
 --
 -- This is an UPDATE in the form of an INSERT that always conflicts. So it finds each row by seq, whatever the
--- statistics say. A real UPDATE would need INDEXED BY or FROM, which hide RETURNING from rqlite.
+-- statistics say. A real UPDATE would need INDEXED BY or FROM, which the parser of rqlite v8 rejects. rqlite then
+-- applies the statement, but returns no rows (rqlite v8.43.4, command/sql/processor.go, `Process`).
 INSERT INTO {messages}(seq,group_id,event)
 SELECT head_seq,'',''  -- The empty texts only satisfy NOT NULL. They are never stored.
 FROM {served} WHERE {just_stamped} AND head_seq IS NOT NULL
@@ -108,19 +112,20 @@ ON CONFLICT(seq) DO UPDATE SET {new_lease}
     WHERE (locked_by IS NULL OR lock_expiry<{t})  -- A lease is still live at the moment of lock_expiry.
         AND {not_expired({t})}  -- run_timers removes an expired head, and makes its group claimable again.
 -- Each returned column costs time in rqlite, so the small fields share one (core/requests/claimed_rows.pxi unpacks it).
--- The last two stay outside, because JSON would escape the event once more, and round the time.
+-- event and published_at stay outside the list, because JSON would escape the event once more, and round the time.
 RETURNING json_array({small_fields()},{claimed_priority},{turn}),event,published_at
 
 -- name: lanes_claim_heads
 -- parameters: tokens, visibility
 -- short: head_seq=h
--- The same for claims that a hub has merged. :tokens is a JSON list with one token for each message.
+-- Like claim_heads, for claims that a hub has merged. :tokens is a JSON list with one token for each message.
 INSERT INTO {messages}(seq,group_id,event,locked_by,lock_expiry)
--- The first head by seq gets the first token, on every node.
+-- Hand out the tokens in the order of the seqs. With any undefined order, the nodes could store different tokens.
 SELECT head_seq,0,0,:tokens->>(row_number()OVER(ORDER BY head_seq)-1),t+:visibility
 FROM (SELECT head_seq FROM {served} WHERE {just_stamped} ORDER BY head_seq LIMIT 1e4),{state}
 WHERE (
-    -- The two tests of claim_heads come first here, so that a skipped head uses up no token. NULL passes both.
+    -- Skip heads that are leased or expired here, and not in ON CONFLICT as claim_heads does. Otherwise they would use
+    -- up a token. A NULL in lock_expiry or expires passes its test.
     SELECT lock_expiry<t IS NOT 0 FROM {messages}  -- A join here could scan the table.
     WHERE seq=head_seq AND max(attempts,expires>t)IS NOT 0
 )
@@ -146,11 +151,13 @@ m.seq,m.group_id,'',m.rank,NULL,m.published_at,m."key"
 
 -- name: claim_read_bare
 -- parameters: token
--- The same if no caller waits. The events may have been too large for the link, and later calls would wait for them.
+-- Like claim_read, if no caller waits and the messages are only unclaimed. The reply may have been lost because the
+-- events were too large for the link. Reading them again would hold up later calls.
 {claim_rows({bare_fields})}
 
 -- name: tidy
--- Remove blocked groups from the index of claimable ones, some at a time. Sent after a claim that found too little.
+-- A group's ready_at can be too early, which leaves a blocked group in the index of claimable ones. Each claim must
+-- then skip it. This corrects some such groups at a time, and is sent after a claim that found too little.
 UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at}
 WHERE group_id IN (
     SELECT g.group_id FROM {groups} g INDEXED BY {g_ready}
@@ -160,7 +167,7 @@ WHERE group_id IN (
 
 -- name: tidy_high
 -- parameters: min_priority
--- The same after a claim with min_priority.
+-- Like tidy, after a claim with min_priority.
 UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at}
 WHERE group_id IN (
     SELECT group_id FROM {groups} INDEXED BY {g_pri}

@@ -11,7 +11,8 @@
 (SELECT locked_by FROM {messages} WHERE seq={x}.head) IS {x}.token
 
 -- fragment: of_claim
--- True if the token {x} belongs to the claim. The colon sorts just after the digits.
+-- True if the run token {x} belongs to the claim, which means that it begins with :token and a digit. A colon sorts
+-- just after the digits, so the test is a range.
 {x}>:token AND {x}<:token||':'
 
 -- fragment: claimed_runs
@@ -20,8 +21,9 @@
 -- name: followers_end
 -- since: 4.4
 -- needed if: EXISTS(SELECT 1 FROM {followers})
--- A run whose lease has expired costs each of its messages an attempt, also if an older worker claims next. Each claim
--- of runs creates this trigger, so queues without runs pay nothing.
+-- When a group is claimed again, delete the row of its expired run, so that each follower counts an attempt. It is a
+-- trigger, so that this also happens if an older worker claims next. Only claims of runs create it, so queues without
+-- runs pay nothing.
 CREATE TRIGGER IF NOT EXISTS {followers_end} AFTER UPDATE OF turn ON {groups} BEGIN
     DELETE FROM {followers} WHERE group_id=NEW.group_id;
 END
@@ -39,7 +41,8 @@ SELECT head_seq,(
 FROM {served} WHERE {just_stamped} AND id IS NOT NULL
 
 -- fragment: needs_lease
--- True for a message that calls can change while it waits, or that has been claimed before.
+-- True for a follower that needs its own lease at once. Other calls could change it while it looks as if it waited,
+-- because it has a key, an expiry or a schedule. Or it has been claimed before.
 attempts OR coalesce("key",expires,locked_by) NOTNULL OR instr(headers,'"schedule"')
 
 -- fragment: comes_alone
@@ -96,7 +99,7 @@ FROM (
     UNION ALL
     SELECT seq,token,until,1 FROM {following} WHERE is_held AND {of_claim(token)}
 ) claimed
--- With the seq alone, SQLite may scan the table if statistics are old.
+-- The seq alone would identify the row. But with old statistics, SQLite may then scan the table, so use the index.
 CROSS JOIN {messages} m INDEXED BY {m_head} ON m.seq=claimed.seq
     AND (m.group_id,m.rank,m.due)=(SELECT group_id,rank,due FROM {messages} WHERE seq=claimed.seq)
 CROSS JOIN {groups} g INDEXED BY {g_key} ON g.group_id=m.group_id AND token GLOB '*+'||g.turn
@@ -108,19 +111,20 @@ CROSS JOIN {groups} g INDEXED BY {g_key} ON g.group_id=m.group_id AND token GLOB
 
 -- name: run_read_bare
 -- parameters: token
--- The same if no caller waits. See claim_read_bare.
+-- Like run_read, but without the events, if no caller waits. claim_read_bare says why.
 {run_rows({bare_fields})}
 
 -- name: run_leases
 -- parameters: tokens
--- Before the settlements of these runs. After the ack of a whole run, this only removes its row.
+-- Give the followers of these runs their own leases, through the trigger followers_lease. Otherwise their settlements
+-- would find no token, and count as lost. After the ack of a whole run, this only removes the run's row.
 DELETE FROM {followers} INDEXED BY {f_token} WHERE token IN (SELECT value FROM json_each(:tokens))
 
 -- name: run_ordered_verdict
 -- parameters: seqs, lane, runs
 -- short: position=x run=r
--- Add to lost_a, for acks that the client knows to be the first ones of their runs, in order. :runs is
--- {token:[seq,..],..}. :seqs has their seqs at their positions, and null for other acks.
+-- Add the lost acks to lost_a, among those that the client knows to be the first ones of their runs, in order. :runs is
+-- {token:[seq,..],..}. :seqs has the seqs of these acks at their positions, and null for other acks.
 UPDATE {lane} SET lost_a=(
     SELECT json_group_array(position) FROM (
         SELECT value AS position FROM json_each(lost_a)

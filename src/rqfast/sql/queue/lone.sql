@@ -2,7 +2,8 @@
 -- case, so there is less to compile. In any other case the statement fails whole. The client then sends a fuller form
 -- with the same number. Both forms leave the same rows.
 --
--- Each is a whole request, because v8 does not roll back other statements if one with RETURNING fails.
+-- Each statement is a whole request. Up to v9.4.1, rqlite would commit the other statements of a transaction if one
+-- with RETURNING failed (https://github.com/rqlite/rqlite/issues/2530).
 
 -- name: lone_claim
 -- parameters: lane, number, now, new_token, visibility
@@ -14,7 +15,8 @@ INSERT INTO {continuing} VALUES({lone_settlement},:new_token,:visibility) {lone_
 
 -- name: lone_ack
 -- parameters: lane, number, now, seq, token, group_id
--- It returns nothing, because RETURNING is a quarter of the cost of stored_ack. The claim has brought its hint.
+-- This returns no hint, because RETURNING is a quarter of the cost of stored_ack. The client uses the hint that came
+-- with the claim of this message.
 INSERT INTO {finishing} VALUES({lone_settlement})
 
 -- name: lone_nack
@@ -30,15 +32,18 @@ INSERT INTO {extending} VALUES({lone_settlement},:seconds) {stored_outcome}
 :lane,:number,{new_time},:seq,:token,:group_id
 
 -- fragment: lone_lease
--- The message, or else the lane's number. Either proves that SQLite has computed it after the procedure.
+-- Return the leased message, or else the lane's number. Both are there only after the procedure has run. So the client
+-- would notice if SQLite computed RETURNING earlier.
 RETURNING ifnull((SELECT v FROM {granted} WHERE until=t+:visibility AND holder=:new_token),{noted(n)}) AS v,t
 
 -- fragment: refuse
--- Undo the whole statement. Each procedure tests the lane's number first, so no earlier copy was applied.
+-- Undo the whole statement. Each procedure checks the lane's number before it gets here. So this error also proves that
+-- no earlier copy of the request was applied, and the client can send a fuller form.
 RAISE(ABORT,{UNUSUAL})
 
 -- fragment: needs_hint
--- True if the client needs the hint of a fuller form. The columns are those of {state}.
+-- True if the queue is paused, a timer is due or a limit exists. A lone claim or nack cannot report that in its hint,
+-- so a fuller form must run. The columns are those of {state}.
 paused OR next_timer<={t} OR EXISTS(SELECT 1 FROM {limits})
 
 -- fragment: finish_message
@@ -61,7 +66,8 @@ UPDATE {groups} SET {stamp}
 WHERE rowid=(SELECT rowid FROM {groups} INDEXED BY {g_ready} WHERE ready_at=0 ORDER BY turn,rowid LIMIT 1);
 UPDATE {messages} SET locked_by=:new_token,lock_expiry={t}+:visibility,attempts=attempts+1
 WHERE seq=(
-    -- The mark may have been too early. A fuller form then looks at the next groups.
+    -- ready_at may be too early, so the stamped group may still be blocked. Refuse then, because only a fuller form
+    -- goes on to the next groups.
     SELECT ifnull(
         (SELECT iif(k.due<={t} AND {not_expired({t})} AND g.paused=0 AND NOT {live({t})},k.seq,NULL) {head}),{refuse}
     )

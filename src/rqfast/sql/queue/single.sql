@@ -1,12 +1,13 @@
 -- A SQLite file is written by the process that makes the call, so a plain call that has a transaction for itself is
 -- never sent twice. It needs no lane, and its values are parameters instead of JSON lists.
 --
--- These statements have neither IN nor RETURNING. For each of them SQLite makes a temporary table, which costs more
--- than another statement. tests/model/test_single.py checks that they leave the same rows as the general ones.
+-- These statements have neither IN nor RETURNING. SQLite makes a temporary table for each of these (SQLite 3.53.2,
+-- `sqlite3CodeRhsOfIN` and `sqlite3FinishCoding`), which costs more than another statement. tests/model/test_single.py
+-- checks that the statements leave the same rows as the general ones.
 
 -- name: single_clock
 -- parameters: now
--- Before single_publish. A step of up to 10 ms is left out, because it would write one more page with each message.
+-- Move the queue's time before single_publish. Skip a step of up to 10 ms, or each publish would write one more page.
 UPDATE {state} SET t=:now WHERE t<:now-0.01
 
 -- fragment: add_message
@@ -17,7 +18,8 @@ INSERT INTO {messages}(group_id,event,due,published_at) VALUES(:group_id,:event,
 {add_message({t})}
 
 -- fragment: add_group
--- Like publish_groups. Only claims use up a turn, so a new group can compute its own.
+-- Like publish_groups. A publish does not move the queue's turn, so this computes the turn of a new group itself, and
+-- needs no clock_step to set `fresh`.
 INSERT INTO {groups}(group_id,priority,turn) VALUES(:group_id,:priority,(SELECT turn-1 FROM {state}))
 {or_update_group}
 
@@ -30,7 +32,8 @@ FROM {messages} WHERE seq=:seq AND locked_by=:token AND group_id=:group_id
 
 -- name: single_step
 -- parameters: now, turns, busy
--- Like clock_step. Only an ack sets busy, because the token of a claim shows that it is ours.
+-- Like clock_step. busy tells the triggers of compat.sql that a write is not from a legacy worker. Only an ack sets it,
+-- because they recognize a claim by its token.
 UPDATE OR FAIL {state} SET t=max(t,:now),fresh=turn-1,turn=turn+:turns,busy=:busy
 WHERE id=1  -- SQLite has less to do if it knows that there is only one row.
 
@@ -49,7 +52,7 @@ DELETE {own_message}
 UPDATE OR FAIL {groups} INDEXED BY {g_key} SET ready_at={ready_at} WHERE group_id=:group_id
 
 -- name: single_end
--- Ends an ack.
+-- Clear busy after an ack, or after a publish on rqlite that leaves out outcome.
 UPDATE OR FAIL {state} SET busy=0 WHERE id=1
 
 -- name: single_stamp

@@ -9,36 +9,41 @@
 
 -- name: stored_message
 -- parameters: group_id, event, now
--- It is outside the procedure, so that the server reports its seq without RETURNING.
+-- This INSERT is outside the procedure, so that the server reports the seq as last_insert_id, without RETURNING.
 {add_message({new_time})}
 
 -- name: stored_publish
 -- parameters: lane, number, now, group_id, priority
--- The rest of that publish. With a wrong number it fails, which rolls back the message.
+-- The rest of the publish that stored_message has begun. If the lane's number is wrong, as in a repeated request, this
+-- fails and rolls back the message.
 INSERT INTO {publishing} VALUES(:lane,:number,{new_time},:group_id,:priority)
 
 -- fragment: call_acking
 INSERT INTO {acking} VALUES(:lane,:number,{new_time},:seq,:token,:group_id,{x})
 
 -- fragment: stored_outcome
--- What outcome returns. SQLite computes it after the procedure. The lane's number in it proves that to the client.
+-- Return what the statement outcome does. SQLite must compute it after the procedure has run. Otherwise it would have
+-- the lane's old number, which the client would notice.
 RETURNING (SELECT v FROM {told} WHERE id=:lane) AS v,t
 
 -- name: stored_ack
 -- parameters: lane, number, now, seq, token, group_id
--- A whole request. So it is atomic even on v8, which does not roll back other statements if one with RETURNING fails.
+-- This is a whole request, so it is atomic on every version. Up to v9.4.1, rqlite would commit the other statements of
+-- a transaction if one with RETURNING failed (https://github.com/rqlite/rqlite/issues/2530).
 {call_acking(0)} {stored_outcome}
 
 -- name: stored_ack_first
 -- parameters: lane, number, now, seq, token, group_id
--- The same before a claim.
+-- Like stored_ack, before a claim in the same request. It also moves the queue's turn for that claim.
 {call_acking(2)}
 
 -- name: stored_turn
 -- parameters: _, _, now
--- clock_step for a claim without an ack. Its token shows that it is ours, so it does not set busy.
+-- Like clock_step, for a claim without an ack. It does not set busy, because the triggers of compat.sql recognize the
+-- claim by its token.
 UPDATE {state} SET t=max(t,:now),turn=turn+2
--- The view is never read. But if a table or an index of it is lost, this statement fails, which even v8 rolls back.
+-- The view is never read. It makes this statement fail if a table or an index of the claim is missing, which rolls the
+-- request back. If only the claim failed, rqlite v8 would commit the rest, because the claim has RETURNING.
 WHERE 1 OR EXISTS(SELECT 1 FROM {any})
 
 -- fragment: call_leasing
