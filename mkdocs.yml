@@ -34,8 +34,10 @@ extra:
 extra_css: [style.css]
 
 exclude_docs: |
-  _build.py
+  _*.py
   __pycache__/
+
+hooks: [docs/_links.py]
 
 plugins:
   - search
@@ -48,7 +50,7 @@ plugins:
             extensions: [docs/_build.py]
             overloads_only: true
             docstring_section_style: list
-            heading_level: 2
+            heading_level: 3
             inherited_members: false
             members_order: source
             merge_init_into_class: true
@@ -66,10 +68,9 @@ markdown_extensions:
   - attr_list
   - md_in_html
   - tables
-  - toc: { permalink: true, toc_depth: 3 }
+  - toc: { permalink: true, toc_depth: 4 }
   - pymdownx.highlight: { anchor_linenums: true, pygments_lang_class: true }
   - pymdownx.inlinehilite
-  - pymdownx.snippets: { base_path: ["."], check_paths: true }
   - pymdownx.superfences
 
 validation:
@@ -79,63 +80,44 @@ validation:
   anchors: warn
 
 nav:
-  - Start:
-      - Start in five minutes: index.md
-      - Installing: installing.md
-      - Tutorial: tutorial.md
-      - When to use rqfast: when.md
-  - Guide:
-      - Workers: guides/workers.md
-      - Publishing a lot: guides/publishing.md
+  - Start: index.md
+  - When to use it: when.md
+  - Installing: installing.md
+  - Benchmarks: benchmarks.md
+  - Guides:
       - The queue: guides/queue.md
-      - Guarantees: reference/guarantees.md
-  - Common tasks:
-      - Periodic jobs: guides/schedules.md
-      - Handlers with several steps: guides/steps.md
-      - Limit each customer: guides/tenants.md
+      - Publishing a lot: guides/publishing.md
+      - Workers: guides/workers.md
       - Inbox and outbox: guides/outbox.md
+      - Periodic jobs: guides/schedules.md
+      - Steps: guides/steps.md
+      - Limit each customer: guides/tenants.md
       - Recipes: guides/recipes.md
-  - Frameworks:
-      - Django tasks: guides/django.md
+      - Django: guides/django.md
       - FastAPI: guides/fastapi.md
       - taskiq: guides/taskiq.md
+      - From the pure-Python transport: guides/moving-over.md
   - Operating:
       - Deploying: operating/deploying.md
       - Operating: operating/operating.md
-      - SQLite files: reference/sqlite-files.md
-      - Web page: operating/web.md
       - Monitoring: operating/monitoring.md
       - Troubleshooting: operating/troubleshooting.md
-      - Many processes: operating/hub.md
-      - Several clusters: operating/sharding.md
       - Upgrading: operating/upgrading.md
-      - Security: security.md
   - Reference:
-      - Overview: reference/index.md
-      - Command line: reference/cli.md
-      - Python API:
-          - Queues: reference/transport.md
-          - Values: reference/values.md
-          - Errors: reference/errors.md
-          - Workers: reference/worker.md
-          - Payloads: reference/payloads.md
-          - Inbox: reference/inbox.md
-          - Testing and web frameworks: reference/testing.md
-          - Metrics and tracing: reference/observe.md
-      - Connections: reference/connections.md
-      - Rules for workers: reference/workers.md
-      - Rules for producers: reference/producers.md
-      - Rules for steps: reference/steps.md
+      - Guarantees: reference/guarantees.md
       - Sizes and timeouts: reference/limits.md
-      - Benchmarks: benchmarks.md
-      - Compare the transports: comparing.md
-      - Development server: internals/dev-server.md
-      - Soak: internals/soak.md
-      - Changelog: changelog.md
-  - Switch to rqfast:
-      - From a Postgres queue: from-postgres.md
-      - From SQS FIFO: from-sqs.md
-      - From the pure-Python transport: guides/moving-over.md
-  - For maintainers:
+      - Command line: reference/cli.md
+      - Python API: reference/api.md
+      - Payloads: reference/payloads.md
+      - Rules for producers: reference/producers.md
+      - Rules for workers: reference/workers.md
+      - Connections: reference/connections.md
+      - Files, disks and backups: reference/storage.md
+      - Older releases: reference/older-releases.md
+      - Security: SECURITY.md
+      - Changelog: CHANGELOG.md
+  - Internals:
       - Design: internals/design.md
+      - The SQL: internals/sql.md
       - Tests of the promises: internals/proofs.md
+      - All measurements: internals/measurements.md

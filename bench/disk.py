@@ -1,7 +1,7 @@
 """Show where the folder of an rqlite node stops growing: `python -m bench.disk --batch 100 -- -raft-snap 1024`.
 
 Messages of 1,000 bytes pass through a backlog of 5 MB at a steady rate. The flags after `--` go to rqlited.
-The benchmarks page takes its table from disk.md.
+The page of all measurements takes its table from pages/disk.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Write docs/benchmarks.md and the README's table: `python -m bench.render RESULTS.json`.
+"""Write the two pages of figures and the README's table: `python -m bench.render RESULTS.json`.
 
-A quick run, or one of only some benchmarks, writes both to build/preview instead.
+A quick run, or one of only some benchmarks, writes them to build/preview instead.
 """
 
 from __future__ import annotations
@@ -21,19 +21,17 @@ ROOT = Path(__file__).parents[1]
 START, END = "<!-- make bench writes this table -->", "<!-- end of the table -->"
 NOT_MEASURED = "This run did not measure them."
 PLACES = ("SQLite file", "1 node", "3 nodes", "dev server")
+PAGES = Path(__file__).with_name("pages")
+LONE, SHARED = "`publish` in a blocking loop", "`publish_many`"
 # The programs in the README's table, and their titles there.
 README_ROWS = {
-    "`publish_many`": "`publish_many`",
-    "`await publish` in 64 tasks": "`await publish` in 64 tasks",
-    "the README's worker": "a worker with default options",
-    "`claim` and `ack` in 64 tasks": "`claim` and `ack` in 64 tasks",
-    "`publish` in a blocking loop": "`publish`, one call at a time",
+    LONE: "`publish`, one call at a time",
+    SHARED: "`publish_many`, with shared commits",
+    "`claim` and `ack` in a blocking loop": "`claim` and `ack`, one call at a time",
+    "the README's worker": "a worker, with shared commits",
 }
-# If rqfast loses at this work, the README shows it. Most first programs make one call at a time.
-USUAL_LOSS = "publish, one by one"
 # The heading of each group. Groups with the same heading share a table.
 GROUPS = {
-    "peers": "Other queues",
     "fleet": "Many processes",
     "subscriptions": "Workers",
     "runs": "Workers",
@@ -60,11 +58,6 @@ OWN_RATES = ("runs", "import", "tables", "own statements", "harel")
 # The time of a call repeats the rate of a loop of such calls.
 ONLY_RATIOS = ("latency",)
 NOTES = {
-    "peers": "Each figure is rqfast's rate divided by that of the other queue. Below 1x, rqfast is slower. Every queue "
-    "syncs a message\nto disk before it confirms it. The other servers always run alone, also against three nodes.\n"
-    "On all sides, an event also has the name of its group.\n"
-    "Each column measures both sides again, so its ratios do not give another queue's rate from the first table. "
-    "[The run](#the-run) lists\ntheir versions and settings, and what they lack.",
     "import": "The time of `rqfast publish` begins when the queue is open. Frames and tables are in memory before the "
     "time begins.",
     "new groups": "The other groups each have one message that is not due. Rows are sorted by group, within the time "
@@ -77,7 +70,7 @@ NOTES = {
     "batches publishes,\nwithout checks, retries or timeouts.",
 }
 # The runs of bench/disk.py take as long as all others together, so their results are kept as text.
-NODE_DISK = Path(__file__).with_name("disk.md").read_text(encoding="utf-8").strip()
+NODE_DISK = (PAGES / "disk.md").read_text(encoding="utf-8").strip()
 # The axes of each kind of chart, and the factor for its values.
 CHARTS = {
     "claim_seconds": ("messages in the queue", "median time of a claim, ms", 1e3),
@@ -85,7 +78,7 @@ CHARTS = {
 
 
 def write(results: Results, root: Path) -> None:
-    """Write the page, its charts and the README below `root`."""
+    """Write the pages, their charts and the README below `root`."""
     folder = root / "docs" / "benchmarks"
     folder.mkdir(parents=True, exist_ok=True)
     for old in folder.glob("*.svg"):
@@ -97,26 +90,36 @@ def write(results: Results, root: Path) -> None:
     if programs:
         charts.programs(folder / "programs.svg", programs, places_of(programs))
         chart = f"![{charts.TITLE}]({folder.name}/programs.svg)"
-    template = Path(__file__).with_name("page.md").read_text(encoding="utf-8")
-    distant, live, sized = ([row for row in rows if row.group == group] for group in ("distance", "live", "size"))
-    rows = [row for row in rows if row not in distant + live + sized]
+    own_tables = ("distance", "live", "size", "peers")
+    distant, live, sized, peers = ([row for row in rows if row.group == group] for group in own_tables)
     rates = by_round_trip("program, 10,000 groups", distant)
     if distant:
         charts.distance(folder / "distance.svg", distant)
-        rates = f"![{charts.DISTANCE_TITLE}]({folder.name}/distance.svg)\n\n{rates}"
-    page = template.format(
+        rates = f"![{charts.DISTANCE_TITLE}](../{folder.name}/distance.svg)\n\n{rates}"
+    fill(
+        root / "docs" / "benchmarks.md",
         chart=chart,
-        size=by_size(sized, folder),
-        distance=rates,
-        live=by_round_trip("load", live),
         programs=by_place(["program"], programs, lambda row: rounded(row.ours) + in_brackets(row)),
-        sections="\n\n".join(filter(None, sections(results, rows, folder))),
+        size=by_size(sized, folder),
+        peers=by_place(["work", "against"], peers, figure) if peers else NOT_MEASURED,
         run=the_run(results),
     )
-    folder.with_suffix(".md").write_text(page, encoding="utf-8")
+    others = [row for row in rows if row.group not in own_tables]
+    fill(
+        root / "docs" / "internals" / "measurements.md",
+        distance=rates,
+        live=by_round_trip("load", live),
+        sections="\n\n".join(filter(None, sections(results, others, folder))),
+    )
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    readme = f"{readme[: readme.index(START)]}{START}\n\n{headline(rows)}\n\n{readme[readme.index(END) :]}"
+    readme = f"{readme[: readme.index(START)]}{START}\n\n{headline(programs, peers)}\n\n{readme[readme.index(END) :]}"
     (root / "README.md").write_text(readme, encoding="utf-8")
+
+
+def fill(page: Path, **parts: str) -> None:
+    """Write a page from the template of the same name."""
+    page.parent.mkdir(exist_ok=True)
+    page.write_text((PAGES / page.name).read_text(encoding="utf-8").format(**parts), encoding="utf-8")
 
 
 def places_of(rows: list[Row]) -> list[str]:
@@ -171,45 +174,41 @@ def by_size(rows: list[Row], folder: Path) -> str:
     return f"![{charts.SIZE_TITLE}]({folder.name}/size.svg)\n\n{rates}"
 
 
-def headline(rows: list[Row]) -> str:
-    """Return the README's table: a few ordinary programs, and a comparison that rqfast loses."""
-    programs = [row for row in rows if row.group == "programs"]
+def headline(programs: list[Row], peers: list[Row]) -> str:
+    """Return the README's two sentences and its table: a few ordinary programs, and the worst loss."""
     places = places_of(programs)
     lines = []
     for what, title in README_ROWS.items():
-        if rates := {row.server: rounded(row.ours) + in_brackets(row) for row in programs if row.what == what}:
+        if rates := {row.server: rounded(row.ours) for row in programs if row.what == what}:
             lines.append([title, *(rates.get(place, "") for place in places)])
-    text = "Messages per second, in a file and on rqlite, with nested events of about 300 bytes."
-    if any(row.ratio for row in programs):
-        text += " In brackets is the ratio to the\n[pure-Python transport](docs/guides/moving-over.md)."
-    if weakest := weakest_of([row for row in rows if row.server in places]):
-        label = "**rqfast loses:**" if weakest[0].loses else "**Its lowest ratio:**"
+    if losses := worst_losses([row for row in programs + peers if row.server in places]):
         # Of several rows for one place, the last one has the lowest ratio.
-        cells = {row.server: f"{row.ratio_text} as fast as {name_of(row)}" for row in weakest[::-1]}
-        lines.append([f"{label} {weakest[0].what}", *(cells.get(place, "") for place in places)])
-        if weakest[0].group == "peers":
-            text += " Each cell of the last row is from its own run, in which both\n"
-            text += "sides were measured again. So its ratio does not apply to the rates above. "
-            text += "The other queues also sync each message to\ndisk, but keep only one copy."
-    if any("x [" in cell for line in lines for cell in line):
-        text += "\nSquare brackets hold the 90% confidence interval of a noisy ratio."
-    return f"{text}\n\n{table(['program', *places], lines)}"
+        cells = {row.server: f"{name_of(row)} is {times(1 / (row.ratio or 1))} as fast" for row in losses[::-1]}
+        lines.append([f"where it loses most: {losses[0].what}", *(cells.get(place, "") for place in places)])
+    text = "[The benchmarks](docs/benchmarks.md) use nested JSON events of 300 bytes, and sync each commit to disk."
+    gains = {row.what: row.ratio for row in programs if row.server == "1 node"}
+    if (lone := gains.get(LONE)) and (shared := gains.get(SHARED)):
+        text += (
+            f"\nOn one node, rqfast publishes {times(lone)} as fast as the pure-Python transport one call at a time, "
+            f"and {times(shared)} as fast with shared commits."
+        )
+    return f"{text}\n\n{table(['messages a second', *places], lines)}"
 
 
-def weakest_of(rows: list[Row]) -> list[Row]:
-    """Return the losses at one kind of work, the worst first. Without a loss, return the row with the lowest ratio."""
-    compared = [row for row in rows if row.group in ("peers", "programs") and row.ratio]
-    compared.sort(key=lambda row: row.ratio or 0)
-    losses = [row for row in compared if row.loses]
-    if not losses:
-        return compared[:1]
-    chosen = next((row for row in losses if row.what == USUAL_LOSS), losses[0])
-    return [row for row in losses if (row.group, row.what) == (chosen.group, chosen.what)]
+def times(ratio: float) -> str:
+    """Return a ratio in words, with two digits."""
+    return f"{digits(float(f'{ratio:.2g}'))} times"
+
+
+def worst_losses(rows: list[Row]) -> list[Row]:
+    """Return the losses at the kind of work with the lowest ratio, the worst first."""
+    losses = sorted((row for row in rows if row.loses), key=lambda row: row.ratio or 0)
+    return [row for row in losses if (row.group, row.what) == (losses[0].group, losses[0].what)]
 
 
 def name_of(row: Row) -> str:
-    """Return the other side's name in a sentence."""
-    return row.against if row.group == "peers" else f"the {row.against}"
+    """Return the other side's name in a sentence, without the details in brackets."""
+    return row.against.partition(" (")[0] if row.group == "peers" else f"the {row.against}"
 
 
 def sections(results: Results, rows: list[Row], folder: Path) -> Iterator[str]:
@@ -266,7 +265,7 @@ def draw(results: Results, group: str, folder: Path) -> Iterator[str]:
                 place = data["rows"][0]["server"]
                 title, file = f"{group}, {place}", re.sub(r"\W+", "-", f"{group} {place}") + ".svg"
                 charts.curves(folder / file, title, x, y, data[key], scale)
-                yield f"![{title}]({folder.name}/{file})"
+                yield f"![{title}](../{folder.name}/{file})"
 
 
 if __name__ == "__main__":
@@ -275,4 +274,4 @@ if __name__ == "__main__":
     loaded = Results.load(parser.parse_args().results)
     target = ROOT if loaded.whole else ROOT / "build" / "preview"
     write(loaded, target)
-    print(f"Wrote docs/benchmarks.md and README.md in {target}.")
+    print(f"Wrote docs/benchmarks.md, docs/internals/measurements.md and README.md in {target}.")

@@ -1,4 +1,4 @@
-"""The names and forms of earlier releases. They are never removed. docs/operating/upgrading.md lists them."""
+"""The names and forms of earlier releases. They are never removed. docs/reference/older-releases.md lists them."""
 
 from __future__ import annotations
 

@@ -153,7 +153,7 @@ def test_own_functions_and_another_page_size_survive() -> None:
 
 @pytest.mark.cluster("three nodes")
 def test_the_documented_users_work_through_a_follower(folder: Path) -> None:
-    [users] = [json.loads(block.text) for block in blocks("docs/operating/operating.md") if block.title == "users.json"]
+    [users] = [json.loads(block.text) for block in blocks("docs/operating/deploying.md") if block.title == "users.json"]
     passwords = {user["username"]: user.get("password") for user in users}
     users.append({"username": "test", "password": "test", "perms": ["all"]})
     with Cluster(3, auth=("test", "test"), args=_users(folder, users)) as cluster:

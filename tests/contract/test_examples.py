@@ -37,9 +37,7 @@ def test_the_examples_run_on_the_embedded_backend(tmp_path: Path) -> None:
 @pytest.mark.not_on("embedded", reason="the test above runs them there")
 @pytest.mark.parametrize("block", EXAMPLES, ids=lambda block: block.name)
 def test_the_example_runs_with_this_url(default_q: Queue, tmp_path: Path, block: Block) -> None:
-    default_q.execute("DROP TABLE IF EXISTS done")
     ran = run_python(tmp_path, "-c", block.text.replace(URL, repr(default_q.url)))
-    default_q.execute("DROP TABLE IF EXISTS done")
     assert ran.returncode == 0, ran.stderr
     assert sorted(ran.stdout.splitlines()) == sorted(block.output.splitlines())
 

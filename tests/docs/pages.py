@@ -44,8 +44,9 @@ class Block:
 
 
 def pages() -> list[str]:
-    """Return README and all pages of the docs, relative to the project's root."""
-    return ["README.md", *sorted(path.relative_to(ROOT).as_posix() for path in DOCS.rglob("*.md"))]
+    """Return README and all pages of the docs and the examples, relative to the project's root."""
+    found = [*DOCS.rglob("*.md"), *ROOT.glob("examples/*/README.md")]
+    return ["README.md", *sorted(path.relative_to(ROOT).as_posix() for path in found)]
 
 
 def read(page: str) -> str:

@@ -13,6 +13,7 @@ from bench.harness.results import Results
 
 LOOP, WORKER = "`publish` in a blocking loop", "the README's worker"
 ONE, BATCHES = "publish, one by one", "claim and ack, batches of 500"
+NO_COSTS = costs_of({LOOP: [Cost(1, 1.0)]})[LOOP]
 SVG = "{http://www.w3.org/2000/svg}"
 
 
@@ -26,11 +27,12 @@ def row(group, what, against, ours, theirs, place="1 node", unit="/s"):
 
 
 def written(results, folder):
-    """Return the page, and the text between the README's markers."""
+    """Return both pages as one text, and the text between the README's markers."""
     render.write(results, folder)
     readme = (folder / "README.md").read_text(encoding="utf-8")
     table = readme[readme.index(render.START) : readme.index(render.END)]
-    return (folder / "docs/benchmarks.md").read_text(encoding="utf-8"), table
+    pages = (folder / "docs" / name for name in ("benchmarks.md", "internals/measurements.md"))
+    return "".join(page.read_text(encoding="utf-8") for page in pages), table
 
 
 def run_of(*rows):
@@ -48,7 +50,7 @@ def test_a_run_with_a_failure_is_written_with_only_its_measured_figures(tmp_path
     page, readme = written(Results.load(tmp_path / "results.json"), tmp_path)
 
     assert f"| program | 1 node |\n|---|---|\n| {WORKER} | 200 (0.5x) |\n| fleet | 12,300 |\n" in page
-    assert "| program | 1 node |\n|---|---|\n| a worker with default options | 200 (0.5x) |\n" in readme
+    assert "| messages a second | 1 node |\n|---|---|\n| a worker, with shared commits | 200 |\n" in readme
     assert f"| {WORKER} | 1 | 2 | 100 | 300 |" in page and page.count("| fleet |") == 1
     assert "| `second` | failed |\n| `third` | not run |" in page
     assert "77" not in page and "`first`" not in page
@@ -80,7 +82,7 @@ def test_the_page_starts_with_a_chart_of_the_programs(tmp_path):
     assert max(x for _, x in dots) < int(chart.get("width"))
 
 
-@pytest.mark.parametrize("group", [*render.GROUPS, "a new group"])
+@pytest.mark.parametrize("group", [*render.GROUPS, "peers", "a new group"])
 def test_a_program_has_one_rate_in_each_place(tmp_path, group):
     """Other benchmarks run an ordinary program again, on either side, and get other rates."""
     what = "another program" if group in render.OWN_RATES else WORKER
@@ -117,7 +119,7 @@ def test_rates_and_delays_at_a_distance_stand_next_to_those_of_redis(tmp_path):
     assert f"| {WORKER} | 10,000 / 100,000 (0.1x) | 5,000 | 1,000 / 10,000 (0.1x) |" in page
     assert "| at 0 ms | at 8 ms | at 80 ms |" in page and "| median delay | 60 / 30 (2x) |" in page
     (file,) = re.findall(r"!\[.+\]\((.+)\)", page)
-    chart = ElementTree.parse(tmp_path / "docs" / file).getroot()
+    chart = ElementTree.parse(tmp_path / "docs/internals" / file).getroot()
     assert {WORKER, "Redis", "80", "1k", "100k"} <= {text.text for text in chart.iter(f"{SVG}text")}
     lines = {line.get("class"): line.get("points") for line in chart.iter(f"{SVG}polyline")}
     assert lines == {"theirs": "52,92 282,207", "ours": "52,207 75,242 282,322"}
@@ -161,26 +163,21 @@ def test_the_programs_of_the_readme_are_measured():
     [
         pytest.param(
             [400],
-            [(ONE, "NATS", [200]), (ONE, "Redis", [400]), (BATCHES, "Redis", [1000])],
-            f"**rqfast loses:** {ONE} | 0.25x as fast as Redis",
+            [(ONE, "NATS", [400]), (ONE, "Redis (a detail)", [800]), (BATCHES, "Redis", [500])],
+            f"where it loses most: {ONE} | Redis is 8 times as fast",
             id="one-call-at-a-time",
         ),
         pytest.param(
             [400],
-            [(ONE, "Redis", [50]), (BATCHES, "Redis", [1000])],
-            f"**rqfast loses:** {BATCHES} | 0.1x as fast as Redis",
-            id="another-loss",
-        ),
-        pytest.param([400], [], f"**rqfast loses:** {LOOP} | 0.5x as fast as the pure-Python transport", id="no-peers"),
-        pytest.param(
-            [100],
-            [(ONE, "Redis", [90, 160])],
-            f"**Its lowest ratio:** {ONE} | 0.8x as fast as Redis",
-            id="within-the-spread",
+            [(ONE, "Redis", [400]), (BATCHES, "Redis", [1234])],
+            f"where it loses most: {BATCHES} | Redis is 12 times as fast",
+            id="a-worse-loss",
         ),
         pytest.param(
-            [100], [], f"**Its lowest ratio:** {LOOP} | 2x as fast as the pure-Python transport", id="no-loss"
+            [400], [], f"where it loses most: {LOOP} | the pure-Python transport is 2 times as fast", id="no-peers"
         ),
+        pytest.param([100], [(ONE, "Redis", [90, 160])], "`publish`, one call at a time | 200", id="within-the-spread"),
+        pytest.param([100], [], "`publish`, one call at a time | 200", id="no-loss"),
         pytest.param([], [], "`publish`, one call at a time | 200", id="no-comparison"),
     ],
 )
@@ -188,4 +185,15 @@ def test_the_readme_calls_only_a_measured_loss_a_loss(tmp_path, legacy, peers, l
     others = [row("peers", what, name, [100], theirs) for what, name, theirs in peers]
     _, readme = written(run_of(program(LOOP, Cost(200, 1.0), legacy), *others), tmp_path)
     assert readme.endswith(f"| {last} |\n\n")
-    assert ("other queues" in readme) == ("does not apply to the rates above" in readme) == ("Redis" in last)
+
+
+def test_the_readme_has_the_gains_on_one_node_without_their_intervals(tmp_path):
+    results = run_of(
+        row("programs", LOOP, "pure-Python transport", [100, 260, 400], [200, 200]) | {"extra": NO_COSTS},
+        program(render.SHARED, Cost(61_234, 1.0), [200]),
+        program(render.SHARED, Cost(9000, 1.0), [100], "3 nodes"),
+    )
+    page, readme = written(results, tmp_path)
+    assert "publishes 1.3 times as fast as" in readme and "and 310 times as fast with shared commits" in readme
+    assert "| `publish_many`, with shared commits | 61,200 | 9,000 |" in readme
+    assert "| 260 (1.3x [" in page and " to " not in readme.partition("|")[2]

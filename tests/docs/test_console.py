@@ -124,4 +124,5 @@ def python_fault(words: list[str], page: str) -> str | None:
         there = any((ROOT / f"{module}{end}").is_file() for end in (".py", "/__main__.py"))
         return None if there or words[1] in ("django", "pytest", "rqfast", "venv") else f"there is no module {words[1]}"
     saved = {block.title for block in blocks(page, "python")}
-    return None if words[0] in saved or (ROOT / words[0]).is_file() else f"the page has no file {words[0]}"
+    there = any((folder / words[0]).is_file() for folder in (ROOT, (ROOT / page).parent))
+    return None if words[0] in saved or there else f"the page has no file {words[0]}"

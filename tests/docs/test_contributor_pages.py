@@ -9,7 +9,7 @@ import pytest
 from rqfast.sql.loader import SqlFiles, read_files
 from tests.docs.pages import ROOT, read
 
-PAGES = ("CONTRIBUTING.md", "docs/internals/design.md")
+PAGES = ("CONTRIBUTING.md", "docs/internals/design.md", "docs/internals/sql.md")
 SUFFIXES = (".py", ".pyi", ".pyx", ".pxi", ".sql")
 SOURCES = [path for top in ("src", "tests", "bench") for path in (ROOT / top).rglob("*") if path.suffix in SUFFIXES]
 
@@ -41,6 +41,6 @@ def test_each_package_has_its_test_folders() -> None:
 
 
 def test_the_sql_example_is_sent_as_shown() -> None:
-    written, sent = re.findall(r"```sql\n(.*?)\n```", read("CONTRIBUTING.md"), re.DOTALL)
+    written, sent = re.findall(r"```sql\n(.*?)\n```", read("docs/internals/sql.md"), re.DOTALL)
     (text,) = SqlFiles(read_files() | {"example.sql": written}).templates("example.sql").values()
     assert text.format(state='"rqfast_state"') == sent

@@ -90,7 +90,7 @@ def test_nodes_with_this_unit_become_one_cluster(tmp_path: Path) -> None:
     unit = UNITS["/etc/systemd/system/rqlited.service"]
     command = unit.partition("ExecStart=")[2].partition("\nRestart=")[0].replace("\\\n", " ")
     command = re.sub(r"/etc/rqlite/\w+\.crt", str(tls[0]), command).replace("/etc/rqlite/node.key", str(tls[1]))
-    [users] = [block.text for block in blocks("docs/operating/operating.md") if block.title == "users.json"]
+    [users] = [block.text for block in blocks("docs/operating/deploying.md") if block.title == "users.json"]
     (tmp_path / "users.json").write_text(users)
     command = command.replace("/etc/rqlite/users.json", str(tmp_path / "users.json"))
     nodes = {}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ast
 import importlib.util
-import logging
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -55,30 +55,24 @@ def test_the_examples_run(page: str, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.cluster("the producer of the guide")
-def test_the_producer_survives_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The node dies in the middle of the rows, and returns only after two calls have given up."""
-    (block,) = [block for block in EXAMPLES if block.name == "docs/guides/publishing.md:Outages"]
+def test_the_producer_survives_an_outage() -> None:
+    """The node dies in the middle of the rows, and stays away for longer than the default timeout."""
+    (block,) = [block for block in EXAMPLES if block.heading == "An import that survives outages and kills"]
     with Cluster(1) as cluster:
         (node,) = cluster.nodes
-        failures: list[Exception] = []
-        kill_at = [40_000]  # This exceeds the buffer, so some rows are stored by then.
+        restart = threading.Timer(12, node.restart)
 
         def numbers(count: int) -> Iterator[int]:
             for number in range(count):
-                if number in kill_at:
-                    kill_at.clear()
+                if number == 40_000:  # This exceeds the buffer, so some rows are stored by then.
                     node.kill()
+                    restart.start()
                 yield number
 
-        def on_warning(text: str, error: Exception) -> None:
-            if not node.running:
-                failures.append(error)
-                if len(failures) == 2:
-                    node.restart()
-
-        monkeypatch.setattr(logging, "warning", on_warning)
-        exec(block.text.replace('"queue.db"', f"{cluster.url!r}, timeout=2"), {"range": numbers})
-        assert len(failures) == 2
+        try:
+            exec(block.text.replace('"queue.db"', repr(cluster.url)), {"range": numbers})
+        finally:
+            restart.join()
         with rqfast.connect(cluster.url) as queue:
             for group in range(100):
                 orders = [message.event["order"] for message in queue.peek(f"customer-{group}", limit=2000)]

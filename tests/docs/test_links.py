@@ -12,15 +12,14 @@ from tests.docs.pages import DOCS, ROOT, anchors, pages, prose, read
 
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 FROM_ELSEWHERE = ("http://", "https://", "mailto:")
-# Such a page includes a file from the project's root, with its links.
-TAKEN = re.compile(r'^--8<-- "([^"]+)"$', re.MULTILINE)
+SNIPPET = re.compile(r"^--8<--", re.MULTILINE)
 
 
 def links(page: str) -> list[str]:
     return [link for link in LINK.findall(prose(page)) if not link.startswith(FROM_ELSEWHERE)]
 
 
-@pytest.mark.parametrize("page", ["CONTRIBUTING.md", "CHANGELOG.md", *pages()])
+@pytest.mark.parametrize("page", ["CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md", *pages()])
 def test_each_link_leads_somewhere(page: str) -> None:
     broken = []
     for link in links(page):
@@ -33,25 +32,28 @@ def test_each_link_leads_somewhere(page: str) -> None:
     assert broken == []
 
 
-def test_pages_link_to_pages_only() -> None:
-    """The built site contains only docs/."""
-    out = [f"{page}: {link}" for page in pages() if page != "README.md" for link in links(page) if leaves(page, link)]
-    assert out == []
+@pytest.mark.parametrize("page", pages())
+def test_a_page_can_be_read_in_a_clone(page: str) -> None:
+    """Only the built site shows included files and docstrings."""
+    assert not SNIPPET.search(read(page))
+    assert ("\n::: " in read(page)) == (page == "docs/reference/api.md")
 
 
-def leaves(page: str, link: str) -> bool:
-    return DOCS not in ((ROOT / page).parent / link).resolve().parents
+def test_the_pages_from_the_top_have_no_links_of_their_own() -> None:
+    """The built site has them next to the pages of docs/, where their links would lead nowhere."""
+    assert links("CHANGELOG.md") + links("SECURITY.md") == []
 
 
-def test_what_is_taken_from_the_top_has_no_links_of_its_own() -> None:
-    taken = [name for page in pages() for name in TAKEN.findall(read(page))]
-    assert taken
-    assert [name for name in taken if any(LINK.findall(prose(name))) and links(name)] == []
+def test_each_page_that_the_code_names_exists() -> None:
+    patterns = ("src/**/*.py", "src/**/*.pxi", "src/**/*.sql", "examples/**/*.py", "bench/**/*.py", "*.md")
+    texts = [path.read_text(encoding="utf-8") for pattern in patterns for path in ROOT.glob(pattern)]
+    named = {name for text in texts for name in re.findall(r"(?<![\w/])docs/[\w/-]+\.md", text)}
+    assert len(named) >= 10 and [name for name in named if not (ROOT / name).is_file()] == []
 
 
 def test_each_page_is_in_the_contents() -> None:
     contents = re.findall(r": ([\w/-]+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"), re.MULTILINE)
-    written = {PurePosixPath(page).relative_to("docs").as_posix() for page in pages() if page != "README.md"}
+    written = {PurePosixPath(page).relative_to("docs").as_posix() for page in pages() if page.startswith("docs/")}
     assert written - set(contents) == set()
 
 

@@ -17,7 +17,7 @@ FILES = ("grafana.json", "alerts.yaml")
 
 
 def told() -> set[str]:
-    table = read("docs/operating/monitoring.md").partition("## Metrics")[2].partition("\n## ")[0]
+    table = read("docs/operating/monitoring.md").partition("### Metrics")[2].partition("\n#")[0]
     return set(re.findall(r"^\| `(rqfast_\w+)` ", table, re.MULTILINE))
 
 

@@ -1,4 +1,4 @@
-"""The flags of rqlite that docs/operating/operating.md recommends for the disk are safe for a queue."""
+"""The flags of rqlite that docs/reference/storage.md recommends for the disk are safe for a queue."""
 
 import pytest
 
@@ -16,7 +16,7 @@ ROWIDS = "SELECT rowid,group_id FROM groups WHERE group_id<>'other' ORDER BY 1"
 @pytest.mark.cluster("three nodes")
 def test_a_short_log_and_vacuum_keep_the_nodes_equal() -> None:
     [flags] = [
-        block.text.split() for block in blocks("docs/operating/operating.md") if block.title == "flags for a small disk"
+        block.text.split() for block in blocks("docs/reference/storage.md") if block.title == "flags for a small disk"
     ]
     args = [*flags, "-auto-vacuum-int", "1s", "-raft-leader-lease-timeout", "1s"]
     with Cluster(3, args=args) as cluster, rqfast.connect(cluster.url, timeout=60) as queue:

@@ -25,7 +25,7 @@ def entries(text: str) -> list[str]:
 @pytest.mark.parametrize("section", SECTIONS)
 def test_each_promise_has_its_tests(section: str) -> None:
     page, heading, least = SECTIONS[section]
-    promises = entries(read(page).partition(heading)[2].partition("## Slow cases")[0])
+    promises = entries(read(page).partition(heading)[2].partition("## Details and exceptions")[0])
     table = read("docs/internals/proofs.md").partition(f"## {section}\n")[2].partition("\n## ")[0]
     proofs = dict(row.split(" | ") for row in entries(table))
     assert len(promises) >= least

@@ -48,13 +48,6 @@ def test_the_readme_on_a_cluster(three_nodes: Cluster, tmp_path: Path) -> None:
         database.drop(None)
 
 
-def test_start_in_five_minutes(tmp_path: Path) -> None:
-    session = Session(tmp_path)
-    session.save(blocks("docs/index.md", "python"))
-    for block in blocks("docs/index.md", "console"):
-        session.run(block)
-
-
 def test_django_tasks(tmp_path: Path) -> None:
     pytest.importorskip("django.tasks", reason="Django 6 is not installed")
     session = Session(tmp_path)
@@ -73,7 +66,7 @@ def test_an_application_with_fastapi(tmp_path: Path) -> None:
 
 def tutorial(heading: str | None) -> list[Block]:
     """Return the commands under this heading. None: all before the cluster's heading."""
-    found = blocks("docs/tutorial.md", "console")
+    found = blocks("docs/index.md", "console")
     if heading is not None:
         return [block for block in found if block.heading == heading]
     first = next(place for place, block in enumerate(found) if block.heading == CLUSTER)
@@ -82,7 +75,7 @@ def tutorial(heading: str | None) -> list[Block]:
 
 def test_the_tutorial_in_a_file(tmp_path: Path) -> None:
     session = Session(tmp_path)
-    session.save(blocks("docs/tutorial.md", "python"))
+    session.save(blocks("docs/index.md", "python"))
     assert len(tutorial(None)) >= 6
     for block in tutorial(None):
         session.run(block)
@@ -100,7 +93,7 @@ def cluster_url(three_nodes: Cluster) -> Iterator[str]:
 @pytest.mark.cluster("the tutorial")
 def test_the_tutorial_on_a_cluster(cluster_url: str, tmp_path: Path) -> None:
     session = Session(tmp_path, {"RQFAST_URL": cluster_url})
-    session.save(blocks("docs/tutorial.md", "python"))
+    session.save(blocks("docs/index.md", "python"))
     assert len(tutorial(CLUSTER)) >= 2
     for block in tutorial(CLUSTER):
         session.run(block)

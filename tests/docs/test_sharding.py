@@ -1,4 +1,4 @@
-"""The programs of docs/operating/sharding.md keep each group in order while a cluster is added."""
+"""The programs in examples/sharding keep each group in order while a cluster is added."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import runpy
+import shutil
 import subprocess
 import sys
 import threading
@@ -20,7 +21,7 @@ from unittest import mock
 import pytest
 
 import rqfast
-from tests.docs.pages import blocks
+from tests.docs.pages import ROOT
 from tests.docs.session import Session
 from tests.support.cluster import Cluster, wait_until
 
@@ -42,12 +43,12 @@ async def handle(event, ctx):
 
 
 class Site:
-    """The page's files in a folder, and the processes that run them."""
+    """The example's files in a folder, and the processes that run them."""
 
     def __init__(self, folder: Path, urls: dict[str, str], stack: ExitStack) -> None:
         self.folder, self.urls, self.stack = folder, urls, stack
         self.session = Session(folder)
-        self.session.save(blocks("docs/operating/sharding.md", "python"))
+        shutil.copytree(ROOT / "examples" / "sharding", folder, dirs_exist_ok=True)
         (folder / "shop.py").write_text(SHOP, encoding="utf-8")
         self.published: dict[str, list[int]] = defaultdict(list)
         self._numbers = itertools.count()

@@ -1,6 +1,6 @@
 """Faults during a run: wrong wall clocks, and faults that another program reports in a file.
 
-The clocks are up to a year wrong, and jump every 15 seconds. `docs/internals/soak.md` describes the file.
+The clocks are up to a year wrong, and jump every 15 seconds. `docs/internals/proofs.md` describes the file.
 """
 
 from __future__ import annotations

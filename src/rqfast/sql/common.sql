@@ -1,4 +1,4 @@
--- Constants and fragments that several files use. "Writing SQL" in CONTRIBUTING.md explains the notation.
+-- Constants and fragments that several files use. docs/internals/sql.md explains the notation.
 --
 -- {messages}, {groups} and so on are the quoted tables, indexes and views of one queue (schema.sql). Times are REAL
 -- seconds of the queue's clock. No statement uses the server's time, random numbers or row order, so every node makes

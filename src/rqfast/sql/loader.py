@@ -1,4 +1,4 @@
-"""Reads the .sql files, and makes their statements short. "Writing SQL" in CONTRIBUTING.md has the rules."""
+"""Reads the .sql files, and makes their statements short. docs/internals/sql.md has the rules."""
 
 from __future__ import annotations
 

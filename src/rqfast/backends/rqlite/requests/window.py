@@ -1,7 +1,7 @@
 """The requests of a client that are in flight, in their order. It does no I/O, and reads no clock.
 
 Each request names the one that it follows, and the database refuses it unless that very one was applied. Only the first
-is repeated after trouble, given up, or reported to its callers. docs/design.md has the rules.
+is repeated after trouble, given up, or reported to its callers. docs/internals/design.md has the rules.
 """
 
 from __future__ import annotations
