@@ -42,6 +42,7 @@ Everything else is internal.
 """
 
 import importlib
+import sys
 from typing import TYPE_CHECKING
 
 from ._core import Lease
@@ -117,6 +118,9 @@ else:
     def __dir__() -> list[str]:
         return sorted({*globals(), *_IN_WORKER})
 
+
+# The pickle of a `Subscription` from 0.3.0 or earlier names this module.
+sys.modules[f"{__name__}.group_filter"] = importlib.import_module(".arguments.group_filter", __name__)
 
 __version__ = "0.4.0"
 

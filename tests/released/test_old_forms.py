@@ -62,6 +62,17 @@ def test_pickles_of_each_release_load(line: str) -> None:
     assert isinstance(error, rqfast.LeaseLost) and error.seq == 7
 
 
+def test_a_pickled_subscription_of_0_3_0_serves_its_groups(tmp_path):
+    # Subscription(None, copy.copy, prefix="a", backoff=Exponential(), max_attempts=3, dead_letter=True, name="n")
+    stored = Path(__file__).with_name("subscription.txt").read_text(encoding="ascii")
+    with rqfast.connect(tmp_path / "queue.db") as queue:
+        queue.publish_many([("a1", None), ("b1", None)])
+        worker = rqfast.Worker(tmp_path / "queue.db")
+        worker.add(pickle.loads(base64.b64decode(stored)))
+        assert worker.run(burst=True).acked == 1
+        assert [group.group_id for group in queue.groups()] == ["b1"]
+
+
 def test_stats_take_either_set_of_names() -> None:
     pairs = old_forms.STATES | old_forms.AGES
     for left_out in (pairs.keys(), pairs.values()):

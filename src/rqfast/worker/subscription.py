@@ -312,6 +312,7 @@ class Subscription(OldSubscription):
         return vars(self) | {"retry_delay": None, "decoder": None, "_is_complete": False}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
+        self._decode = None  # Pickles of 0.3.0 and earlier lack it. With `decode=`, those releases could not pickle.
         vars(self).update(state, retry_delay=as_backoff(state["backoff"]))
         with suppress(ModelIncomplete):
             self._set_decoder()
