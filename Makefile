@@ -25,7 +25,7 @@ help:
 	@echo 'make test-packaged  builds programs with PyInstaller, shiv and pex, and runs them'
 	@echo 'make test-windows   tests/unit and tests/contract on Python for Windows, under Wine'
 	@echo 'make test-arm       the tests of the core on aarch64, under qemu-user'
-	@echo 'make bench      all measurements, and docs/benchmarks.md from them; ARGS="--nodes 1": one node only'
+	@echo 'make bench      all measurements, and the pages that show them; ARGS="--nodes 1": one node only'
 	@echo 'make bench-short    rqfast against the pure-Python transport, in about three minutes: pytest bench/'
 	@echo 'make bench-against  the working tree against an older commit: COMMIT=main'
 	@echo 'make lint       ruff and mypy'

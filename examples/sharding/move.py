@@ -2,8 +2,9 @@
 
 import sys
 
-import rqfast
 import shards
+
+import rqfast
 
 
 def switch() -> None:

@@ -3,9 +3,10 @@
 import asyncio
 import os
 
-import rqfast
 import shards
 from shop import handle
+
+import rqfast
 
 SHARD = os.environ["SHARD"]
 worker = rqfast.Worker(shards.URLS[SHARD], queue="shop")

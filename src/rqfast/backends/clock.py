@@ -1,9 +1,8 @@
 """Estimates the queue's time in a client.
 
 The time t is a row in the database that only moves forward (rule 7 in docs/reference/guarantees.md).
-A client learns t with its
-first reply and continues with its own monotonic clock. It reads a wall clock only at the start, to move t past the
-time without clients.
+A client learns t with its first reply and continues with its own monotonic clock. It reads a wall clock only at the
+start, to move t past the time without clients.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Decides when a claim is sent and when it polls first, so that a claim without a message writes nothing.
 
-This is rule 10 in docs/reference/guarantees.md. The policy does no I/O. It learns from replies and polls, and also sets the
-delay between polls.
+This is rule 10 in docs/reference/guarantees.md. The policy does no I/O. It learns from replies and polls, and also
+sets the delay between polls.
 """
 
 from __future__ import annotations
