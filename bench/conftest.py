@@ -164,15 +164,14 @@ def current_server() -> Iterator[CurrentServer]:
 
 
 @pytest.fixture
-def server(request: pytest.FixtureRequest, current_server: CurrentServer) -> Server:
-    """An empty database."""
-    if request.node.get_closest_marker("own_server"):
-        current_server.close()
+def server(request: pytest.FixtureRequest, current_server: CurrentServer) -> Iterator[Server]:
+    """A new database. On a used node, a figure would depend on the benchmarks before it (`test_after_an_import`)."""
+    current_server.close()
     server = current_server.with_nodes(request.param)
-    server.drop(None)
     if "disk" not in _results.machine:
         _results.machine["disk"] = f"{syncs_per_second(server.folder):,.0f} fdatasync/s of 4 KiB"
-    return server
+    yield server
+    current_server.close()
 
 
 @pytest.fixture

@@ -24,7 +24,6 @@ pytestmark = [
     pytest.mark.against,
     pytest.mark.full,
     pytest.mark.only(1),
-    pytest.mark.own_server,
     pytest.mark.parametrize("round_trip", ROUND_TRIPS, ids="at_{}ms".format),
 ]
 

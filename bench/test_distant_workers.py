@@ -36,7 +36,6 @@ pytestmark = [
     pytest.mark.against,
     pytest.mark.full,
     pytest.mark.only(1),
-    pytest.mark.own_server,
     pytest.mark.parametrize("place", PLACES),
 ]
 

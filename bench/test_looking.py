@@ -58,7 +58,6 @@ def first_page(queue: Queue) -> float:
     return time.perf_counter() - start
 
 
-@pytest.mark.own_server
 def test_large_queue(server: Server, report: Report, sizes: Sizes, rounds: int, older: Older | None) -> None:
     groups, clock = sizes.groups[2], Clock()
     few = max(100, groups // 100)
@@ -144,7 +143,6 @@ SUBSCRIPTIONS: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.mark.own_server
 @pytest.mark.parametrize("size", [0, 2], ids=["deep", "wide"])
 def test_subscriptions(server: Server, report: Report, sizes: Sizes, rounds: int, size: int) -> None:
     messages, groups, clock = sizes.groups[2], sizes.groups[size], Clock()

@@ -22,7 +22,7 @@ from .harness.sizes import Sizes
 from .peers.redis_streams import RedisStreams
 from .programs import distance, live, single, streams
 
-pytestmark = [pytest.mark.timeout(1800), pytest.mark.only(1), pytest.mark.own_server]
+pytestmark = [pytest.mark.timeout(1800), pytest.mark.only(1)]
 
 REDIS = RedisStreams.name
 # The README's programs have as many groups.

@@ -53,7 +53,6 @@ def test_import(comparison: Comparison, server: Server, report: Report, sizes: S
         report.add(Row("older", server.name, f"{what}: highest peak", "", "MB", [max(peaks)], [], MAX_MEGABYTES, True))
 
 
-@pytest.mark.own_server
 @pytest.mark.parametrize("title", PROGRAMS, ids=["producer", "consumer"])
 def test_sorted(comparison: Comparison, server: Server, sizes: Sizes, title: str) -> None:
     large = replace(PROGRAMS[title], other_groups=sizes.other_groups)

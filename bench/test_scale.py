@@ -84,7 +84,6 @@ def run_worker(server: Server, name: str, messages: int, prefix: str | None = PR
     return Worked((messages - 1) / (end - first), (first - start) * MS)
 
 
-@pytest.mark.own_server
 def test_worker(server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
     """The worker without a prefix has its own queue, so that it does not pay for the index of the prefix."""
     few, *many = sizes.groups

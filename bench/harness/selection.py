@@ -17,7 +17,6 @@ MARKS = (
     "full(*nodes): runs only with --full. With numbers of nodes, this holds only there. 0 is the SQLite file",
     "only(*nodes): never runs in other places",
     "against: runs only with --against",
-    "own_server: gets a new server that nobody uses afterwards, and runs at the end",
 )
 # With more, a benchmark could reach its timeout.
 MAX_EXTRA_SECONDS = 120
@@ -109,7 +108,6 @@ def _marks_allow(item: pytest.Item, is_whole: bool) -> bool:
     return item.config.option.full or all(mark.args and nodes not in mark.args for mark in item.iter_markers("full"))
 
 
-def _order(item: pytest.Item) -> tuple[bool, int, bool]:
-    """Sort by place, so that each server starts once. The ordinary programs get it first, while it is new."""
-    last = item.get_closest_marker("own_server") is not None
-    return last, list(NAMES).index(nodes_of(item)), item.path.name != "test_programs.py"
+def _order(item: pytest.Item) -> tuple[int, bool]:
+    """Sort by place, so that the short entries can share a server. The ordinary programs come first."""
+    return list(NAMES).index(nodes_of(item)), item.path.name != "test_programs.py"
