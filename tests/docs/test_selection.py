@@ -11,7 +11,7 @@ import pytest
 from tests.support.tiers import ALSO_QUICK, WHEEL, matcher
 
 ROOT = Path(__file__).parents[2]
-PROOFS = (ROOT / "docs" / "proofs.md").read_text(encoding="utf-8")
+PROOFS = (ROOT / "docs" / "internals" / "proofs.md").read_text(encoding="utf-8")
 TEST_NAME = re.compile(r"`(\w+/\w+\.py::\w+)`")
 # The folders of which `make test` runs nothing, with the reason.
 NOT_QUICK = {
@@ -64,7 +64,7 @@ def test_the_quick_tier_covers_each_folder_and_each_guarantee_without_rqlited() 
     folders = {path.parent.name for path in ROOT.glob("tests/*/test_*.py")}
     assert folders - set(re.findall(r"^tests/(\w+)/.*::", done.stdout, re.MULTILINE)) == set(NOT_QUICK)
     quick = set(re.findall(r"^tests/(.*?::\w+)", done.stdout, re.MULTILINE))
-    rows = [row for row in PROOFS.split("\n## ")[1].splitlines() if "::" in row]
+    rows = [row for row in PROOFS.partition("## Guarantees")[2].partition("\n## ")[0].splitlines() if "::" in row]
     assert len(rows) >= 56 and [row for row in rows if quick.isdisjoint(TEST_NAME.findall(row))] == []
     assert [pattern for pattern in ALSO_QUICK if not any(map(matcher(pattern), done.stdout.splitlines()))] == []
 
