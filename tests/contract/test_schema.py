@@ -235,6 +235,16 @@ def test_empty_tables_of_harel_only_cause_a_warning(default_q: Queue, caplog: py
     assert 'pass prefix="harel"' in caplog.text
 
 
+def test_a_missing_default_queue_names_all_others_next_to_the_tables_of_harel(default_q):
+    for statement in HAREL_TABLES:
+        default_q.execute(statement)
+    default_q.open(prefix="harel")
+    default_q.open(queue="shop")
+    with pytest.raises(SchemaError, match="queues that are: ") as raised:
+        default_q.open(create=False)
+    assert {"prefix:harel", "shop"} <= set(str(raised.value).rpartition(": ")[2].split(", "))
+
+
 def test_a_default_queue_that_was_there_first_is_opened_beside_the_tables_of_harel(default_q: Queue) -> None:
     default_q.open().publish("g", 1)
     for statement in HAREL_TABLES:

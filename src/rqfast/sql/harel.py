@@ -35,17 +35,21 @@ def warn_of_messages(prefix: str) -> None:
     )  # fmt: skip
 
 
-def check_new_queue(prefixes: Iterable[str], used: Sequence[str], queue: str | None, create: bool) -> None:
+def check_new_queue(
+    prefixes: Iterable[str], used: Sequence[str], queue: str | None, create: bool, has_queues: bool
+) -> None:
     """Check a queue that does not exist yet against harel's tables in the same database.
 
     Args:
         used: the prefixes whose tables hold messages. Empty tables cause only a warning.
+        has_queues: whether the database has other queues. The user probably means one of them, so the error for a
+            missing queue must list them instead of pointing to harel's.
 
     Raises:
         SchemaError: harel's workers use another queue, so this would be a second one.
     """
     found = [prefix for prefix in (*used, *prefixes) if prefix]
-    if queue is None and found:
+    if queue is None and found and (create or not has_queues):
         advice = (
             f"this database has no default queue of rqfast, but the queue of harel in {_table(found[0])!r}. "
             f'{_how_to_use(found[0])}. For a queue of its own, pass a name such as queue="orders"'

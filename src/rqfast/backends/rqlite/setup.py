@@ -218,7 +218,7 @@ class QueueSetup:
         if migrations.is_missing(registry, self.options.queue):
             prefixes = await self._harel_prefixes()
             used = [one for one in prefixes if await self._read([harel.in_use(one)], reads=_first_cell)]
-            harel.check_new_queue(prefixes, used, self.options.queue, self.options.create)
+            harel.check_new_queue(prefixes, used, self.options.queue, self.options.create, bool(registry))
         return registry
 
     async def _register(self, lanes: Sequence[str], survey: Survey | None) -> None:

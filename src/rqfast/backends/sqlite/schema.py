@@ -97,5 +97,5 @@ class SqliteSchema:
         if migrations.is_missing(registry, self._queue):
             prefixes = [row[0] for row in self._writer.read(opening["harel_there"])]
             used = [one for one in prefixes if self._writer.read(harel.in_use(one))[0][0]]
-            harel.check_new_queue(prefixes, used, self._queue, self._create)
+            harel.check_new_queue(prefixes, used, self._queue, self._create, bool(registry))
         return registry
