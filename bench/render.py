@@ -189,8 +189,8 @@ def headline(programs: list[Row], peers: list[Row]) -> str:
     gains = {row.what: row.ratio for row in programs if row.server == "1 node"}
     if (lone := gains.get(LONE)) and (shared := gains.get(SHARED)):
         text += (
-            f"\nOn one node, rqfast publishes {times(lone)} as fast as the pure-Python transport one call at a time, "
-            f"and {times(shared)} as fast with shared commits."
+            "\nAgainst the [pure-Python transport](docs/guides/moving-over.md) that it replaces, rqfast publishes on "
+            f"one node {times(lone)} as fast\none call at a time, and {times(shared)} as fast with shared commits."
         )
     return f"{text}\n\n{table(['messages a second', *places], lines)}"
 

@@ -194,6 +194,6 @@ def test_the_readme_has_the_gains_on_one_node_without_their_intervals(tmp_path):
         program(render.SHARED, Cost(9000, 1.0), [100], "3 nodes"),
     )
     page, readme = written(results, tmp_path)
-    assert "publishes 1.3 times as fast as" in readme and "and 310 times as fast with shared commits" in readme
+    assert "on one node 1.3 times as fast" in readme and "and 310 times as fast with shared commits" in readme
     assert "| `publish_many`, with shared commits | 61,200 | 9,000 |" in readme
     assert "| 260 (1.3x [" in page and " to " not in readme.partition("|")[2]
