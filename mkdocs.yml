@@ -65,7 +65,6 @@ plugins:
 
 markdown_extensions:
   - admonition
-  - attr_list
   - md_in_html
   - tables
   - toc: { permalink: true, toc_depth: 4 }

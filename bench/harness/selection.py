@@ -109,5 +109,5 @@ def _marks_allow(item: pytest.Item, is_whole: bool) -> bool:
 
 
 def _order(item: pytest.Item) -> tuple[int, bool]:
-    """Sort by place, so that the short entries can share a server. The ordinary programs come first."""
+    """Sort by place, so that the short entries can share a server. The ordinary programs head the tables."""
     return list(NAMES).index(nodes_of(item)), item.path.name != "test_programs.py"

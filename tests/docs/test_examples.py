@@ -6,6 +6,7 @@ import ast
 import importlib.util
 import threading
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -55,24 +56,35 @@ def test_the_examples_run(page: str, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.cluster("the producer of the guide")
-def test_the_producer_survives_an_outage() -> None:
-    """The node dies in the middle of the rows, and stays away for longer than the default timeout."""
+@pytest.mark.parametrize("gives_up", [False, True], ids=["waits", "is run again"])
+def test_the_producer_survives_an_outage(gives_up: bool) -> None:
+    """The node dies in the middle of the rows. It returns after the default timeout, or after two runs have failed."""
     (block,) = [block for block in EXAMPLES if block.heading == "An import that survives outages and kills"]
-    with Cluster(1) as cluster:
+    with Cluster(1) as cluster, ExitStack() as stack:
         (node,) = cluster.nodes
-        restart = threading.Timer(12, node.restart)
+        program = block.text.replace('"queue.db"', repr(cluster.url))
+        kill_at = [40_000]  # This exceeds the buffer, so some rows are stored by then.
 
         def numbers(count: int) -> Iterator[int]:
             for number in range(count):
-                if number == 40_000:  # This exceeds the buffer, so some rows are stored by then.
+                if number in kill_at:
+                    kill_at.clear()
                     node.kill()
-                    restart.start()
+                    if not gives_up:
+                        restart = threading.Timer(15, node.restart)
+                        restart.start()
+                        stack.callback(restart.join)
                 yield number
 
-        try:
-            exec(block.text.replace('"queue.db"', repr(cluster.url)), {"range": numbers})
-        finally:
-            restart.join()
+        if gives_up:
+            impatient = program.replace("timeout=86_400", "timeout=2, connect_retries=2")
+            while kill_at:  # On a slow machine, a run can also give up before the node dies.
+                with pytest.raises((rqfast.PublishIncomplete, rqfast.Unavailable, rqfast.OutcomeUnknown)):
+                    exec(impatient, {"range": numbers})
+            with pytest.raises(rqfast.Unavailable):
+                exec(impatient, {"range": numbers})
+            node.restart()
+        exec(program, {"range": numbers})
         with rqfast.connect(cluster.url) as queue:
             for group in range(100):
                 orders = [message.event["order"] for message in queue.peek(f"customer-{group}", limit=2000)]

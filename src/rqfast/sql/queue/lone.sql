@@ -67,7 +67,7 @@ WHERE rowid=(SELECT rowid FROM {groups} INDEXED BY {g_ready} WHERE ready_at=0 OR
 UPDATE {messages} SET locked_by=:new_token,lock_expiry={t}+:visibility,attempts=attempts+1
 WHERE seq=(
     -- ready_at may be too early, so the stamped group may still be blocked. Refuse then, because only a fuller form
-    -- goes on to the next groups.
+    -- tries the next groups.
     SELECT ifnull(
         (SELECT iif(k.due<={t} AND {not_expired({t})} AND g.paused=0 AND NOT {live({t})},k.seq,NULL) {head}),{refuse}
     )
