@@ -91,10 +91,10 @@ def test_the_program_ends_right_after_the_drop(tmp_path: Path, options: dict[str
     check_file(path, 1)
 
 
-def end_while_claiming_ahead(path: Path, how: str, part: int) -> None:
+def end_while_claiming_ahead(path: Path, how: str) -> None:
     gc.disable()
     before = used()
-    for number in range(part, 100, 4):
+    for number in range(100):
         queue = rqfast.connect(path.with_name(f"{number}.db"), claim_ahead=8)
         queue.publish_many((f"g{n}", n) for n in range(5))
         assert queue.claim("w", 600) is not None
@@ -109,6 +109,5 @@ def end_while_claiming_ahead(path: Path, how: str, part: int) -> None:
 
 
 @pytest.mark.parametrize("how", ["drop", "close"])
-@pytest.mark.parametrize("part", range(4))  # On a busy disk, 100 new files would exceed the time limit of one process.
-def test_a_read_of_claim_ahead_leaves_no_file_open(tmp_path: Path, how: str, part: int) -> None:
-    run(end_while_claiming_ahead, tmp_path / "q.db", how, part)
+def test_a_read_of_claim_ahead_leaves_no_file_open(tmp_path: Path, how: str) -> None:
+    run(end_while_claiming_ahead, tmp_path / "q.db", how)
