@@ -26,7 +26,7 @@ from tests.support.place import Place
 from tests.support.processes import HAS_SIGKILL
 
 # The version of the tables that each release creates.
-RELEASES = {"60f7fc7": (4, 1), "c8c9c74": (4, 5), "aed4fd5": (4, 8)}
+RELEASES = {"60f7fc7": (4, 1), "c8c9c74": (4, 5), "aed4fd5": (4, 8), "14fe935": (4, 10)}
 SECONDS = 40.0
 
 # The first test compiles the release.

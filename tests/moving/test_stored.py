@@ -17,6 +17,8 @@ from tests.moving.stored.read import drain, open_and_drain, sql
 from tests.moving.stored.write import (
     HOUR,
     LARGE_EVENT,
+    LONE,
+    MOVED,
     PERIOD,
     QUEUES,
     REVISED,
@@ -79,6 +81,25 @@ def open_and_drain_unfinished(url: str) -> None:
         assert [one.group_id for one in queue.dead_letters()] == ["crashing"]
 
 
+def open_and_replay_moved(url: str) -> None:
+    with rqfast.connect(url, queue=MOVED, create=False, clock=lambda: WRITTEN_AT + HOUR) as queue:
+        assert [(one.state, one.moved_to) for one in queue.history("bill")] == [("dead", "failed-bills")]
+        assert [one.event for one in queue.history("code")] == ["long", "short"]
+        # A replay leaves out the message that was moved, and the one that has expired.
+        assert queue.replay(**PERIOD) == 1
+        assert drain(queue) == {"code": [("long", 1)], "failed-bills": [("failed", 1)]}
+
+
+def open_and_drain_lone(url: str) -> None:
+    now = WRITTEN_AT + HOUR - 1
+    with rqfast.connect(url, queue=LONE, create=False, clock=lambda: now) as queue:
+        assert drain(queue) == {}
+        now += 2
+        assert drain(queue) == {"parked": [(4, 2), *((number, 1) for number in range(5, 10))]}
+        now += HOUR
+        assert drain(queue) == {"extended": [(0, 2)]}
+
+
 def versions(file: str) -> set[Version]:
     return {Version(*row[1:]) for row in sql(file, "SELECT * FROM rqfast_schema")}
 
@@ -98,6 +119,8 @@ def test_an_upgrade_reaches_the_current_version_and_keeps_the_state_of_revision_
         crashes = f"SELECT {columns} FROM {messages} WHERE crashes AND started"
         reads += [f"SELECT * FROM rqfast_{UNFINISHED}_trials" if version == Version(4, 5) else crashes]
         reads += [f"SELECT * FROM rqfast_{UNFINISHED}_{table}" for table in ("imports", "followers", "ended")]
+    if version >= Version(4, 9):
+        reads += [f"SELECT seq, expires, reason, moved_to FROM rqfast_{MOVED}_history"]
     before = {read: sql(file, read) for read in reads if version >= Version(4, 1)}
     assert all(before.values()) and versions(file) == {version}
     assert call("schema", "upgrade", "--url", file).ok
@@ -114,6 +137,9 @@ def test_a_file_is_opened_and_drained(file: str, version: Version) -> None:
         open_and_drain_revised(file)
     if version >= Version(4, 5):
         open_and_drain_unfinished(file)
+    if version >= Version(4, 9):
+        open_and_replay_moved(file)
+        open_and_drain_lone(file)
     assert sql(file, "SELECT * FROM rqfast_paused") == [("mail",)]
     assert versions(file) == {CURRENT}
     assert call("verify", "--url", file).ok
@@ -134,6 +160,9 @@ def test_a_server_is_checked_opened_and_drained(file: str, version: Version) -> 
             open_and_drain_revised(cluster.url)
         if version >= Version(4, 5):
             open_and_drain_unfinished(cluster.url)
+        if version >= Version(4, 9):
+            open_and_replay_moved(cluster.url)
+            open_and_drain_lone(cluster.url)
         assert call("verify", "--url", cluster.url).ok
 
 

@@ -51,7 +51,7 @@ def queue(url: str) -> Iterator[Any]:
         yield queue
 
 
-@pytest.mark.parametrize("line", PICKLES, ids=["first", "second", "third", "0.2.0", "0.3.0"])
+@pytest.mark.parametrize("line", PICKLES, ids=["first", "second", "third", "0.2.0", "0.3.0", "0.4.0"])
 def test_pickles_of_each_release_load(line: str) -> None:
     *values, error = pickle.loads(base64.b64decode(line))
     group = rqfast.GroupInfo("g", "retrying", None, 1, 0, 1, 1, None, 1.0)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from rqfast.sql.objects import Version
 
-RELEASED = (Version(1), Version(2), Version(3), Version(4), *(Version(4, n) for n in (1, 5, 6, 7, 8)))
+RELEASED = (Version(1), Version(2), Version(3), Version(4), *(Version(4, n) for n in (1, 5, 6, 7, 8, 9, 10)))
 
 
 def unpack(version: Version | int, folder: Path) -> Path:

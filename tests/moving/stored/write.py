@@ -3,7 +3,8 @@
     python tests/moving/stored/write.py tests/moving/stored/version-4.5.db.gz
 
 Add a file for each released version of the tables, and never write one again. The commits that wrote them:
-1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64, 4.1 60f7fc7, 4.5 c8c9c74, 4.6 a2bcef1, 4.7 f94c235, 4.8 aed4fd5.
+1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64, 4.1 60f7fc7, 4.5 c8c9c74, 4.6 a2bcef1, 4.7 f94c235, 4.8 aed4fd5,
+4.9 025bdfc, 4.10 14fe935.
 """
 
 from __future__ import annotations
@@ -30,6 +31,8 @@ QUEUES = (None, "orders")
 REVISED = "revised"
 # This queue has the state that revisions 2 to 5 added.
 UNFINISHED = "unfinished"
+# These queues have the state that revision 9 added, and the rows that the lone calls of revision 10 leave.
+MOVED, LONE = "moved", "lone"
 LARGE_EVENT = "compressible " * 1000
 WAITING_GROUPS = 5000
 PERIOD = {"since": datetime.fromtimestamp(WRITTEN_AT, UTC), "until": datetime.fromtimestamp(WRITTEN_AT + HOUR, UTC)}
@@ -139,6 +142,31 @@ def fill_unfinished(path: Path) -> None:
         db.execute("DROP TRIGGER interrupt")
 
 
+def fill_moved(path: Path) -> None:
+    """Leave a history with two expiries, and with a failed message that a worker has moved to another group."""
+    with rqfast.connect(path, queue=MOVED, clock=lambda: WRITTEN_AT) as queue:
+        queue.keep_history(100 * HOUR)
+        queue.publish("bill", "failed")
+        queue.publish("code", "short", expires=HOUR / 2)
+        queue.publish("code", "long", expires=2 * HOUR)
+    worker = rqfast.Worker(str(path), queue=MOVED, clock=lambda: WRITTEN_AT)
+    worker.subscriber(group="code", name="code")(lambda event: None)
+    worker.subscriber(group="bill", name="bill", max_attempts=1, dead_letter="failed-bills")(lambda event: 1 / 0)
+    worker.run(burst=True)
+
+
+def fill_lone(path: Path) -> None:
+    """Leave a parked group and an extended lease, by one call at a time."""
+    with rqfast.connect(path, queue=LONE, clock=lambda: WRITTEN_AT) as queue:
+        for number in range(10):
+            queue.publish("parked", number)
+        for _ in range(4):
+            queue.ack(queue.claim())
+        queue.nack(queue.claim(), HOUR)
+        queue.publish("extended", 0)
+        queue.extend(queue.claim("writer", 60), 2 * HOUR)
+
+
 def crash(path: Path) -> None:
     worker = rqfast.Worker(str(path), queue=UNFINISHED, clock=lambda: WRITTEN_AT)
     worker.subscriber(group="crashing", max_attempts=2, dead_letter=True)(lambda event: os._exit(1))
@@ -180,6 +208,8 @@ def write(target: Path) -> None:
                 queue.pause()
         fill_revised(path)
         fill_unfinished(path)
+        fill_moved(path)
+        fill_lone(path)
         asyncio.run(copy_with_a_worker(path, copy))
         target.write_bytes(gzip.compress(copy.read_bytes(), mtime=0))
 
