@@ -16,6 +16,7 @@ from ..texts.redaction import RedactedStr, hidden_auth
 URL_VARIABLE = "RQFAST_URL"
 QUEUE_VARIABLE = "RQFAST_QUEUE"
 DISCOVER_VARIABLE = "RQFAST_DISCOVER"
+TRIM_LOG_VARIABLE = "RQFAST_TRIM_LOG"
 RQLITE_SCHEMES = ("http", "https", "rqlite", "rqlites")
 
 # Addresses without a scheme. SQLite would create a file with that name.
@@ -111,12 +112,17 @@ def _is_file(path: str) -> bool:
 
 def default_discover() -> bool:
     """Return False if RQFAST_DISCOVER turns discovery off. Raise ConfigError if it is neither on nor off."""
-    value = os.environ.get(DISCOVER_VARIABLE, "").strip(_BLANK).lower()
+    return is_on(DISCOVER_VARIABLE)
+
+
+def is_on(variable: str) -> bool:
+    """Return False if an environment variable turns its option off. Raise ConfigError if it is neither on nor off."""
+    value = os.environ.get(variable, "").strip(_BLANK).lower()
     if value in ("", "1", "true", "yes", "on"):
         return True
     if value in ("0", "false", "no", "off"):
         return False
-    raise ConfigError(f"{DISCOVER_VARIABLE} must be 0 or 1, got {value!r}")
+    raise ConfigError(f"{variable} must be 0 or 1, got {value!r}")
 
 
 def parse_nodes(

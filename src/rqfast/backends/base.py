@@ -246,6 +246,10 @@ class Backend(Protocol):
     async def lane_numbers(self, lanes: list[str]) -> dict[str, int]:
         """Return the number of the last applied request of each lane. A lane that is gone is missing."""
 
+    def keep_log(self, is_kept: bool) -> None:
+        """Say whether a client of the hub has `trim_log=False`. A file has no such log."""
+        return
+
     def begin_upkeep(self) -> bool:
         """Return True once an hour if the caller must run `maintain`. A file does that between its transactions."""
         return False

@@ -56,6 +56,8 @@ def _options(
     Pass the database with --url or set RQFAST_URL. For the options of a command, use rqfast COMMAND --help.
 
     Set RQFAST_DISCOVER=0 to use only the addresses in the URL, as behind a proxy.
+
+    Set RQFAST_TRIM_LOG=0 if rqfast must not ask the nodes to cut large Raft logs.
     """
     if context.invoked_subcommand is None:
         typer.echo(context.get_help())

@@ -68,11 +68,16 @@ class Merger:
         self._running: asyncio.Task[None] | None = None
         self._is_closing = False
         self._clients: set[ClientConnection] = set()
+        # The clients with `trim_log=False`.
+        self._log_keepers: set[ClientConnection] = set()
         self._waiting_clients: dict[ClientConnection, bool] = {}
         self._unused_since = time.monotonic()
 
-    def welcome(self, client: ClientConnection) -> None:
+    def welcome(self, client: ClientConnection, keeps_log: bool = False) -> None:
         self._clients.add(client)
+        if keeps_log:
+            self._log_keepers.add(client)
+        self.backend.keep_log(bool(self._log_keepers))
 
     @property
     def is_unused(self) -> bool:
@@ -96,6 +101,9 @@ class Merger:
     def remove(self, client: ClientConnection) -> None:
         """Forget a client that has left, and its waiting requests."""
         self._clients.discard(client)
+        self._log_keepers.discard(client)
+        if self._clients:
+            self.backend.keep_log(bool(self._log_keepers))
         self._unused_since = time.monotonic()
         self._waiting_clients.pop(client, None)
         self._waiting = {lane: one for lane, one in self._waiting.items() if one.client is not client}

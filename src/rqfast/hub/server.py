@@ -115,7 +115,7 @@ class Hub:
         merger = await asyncio.shield(opening)
         if merger.backend.database_id != hello["database"]:
             raise ConfigError("it serves another database; check RQFAST_HUB and the URL of this process")
-        merger.welcome(client)
+        merger.welcome(client, bool(hello.get("keep_log")))
         return merger
 
     async def _open(self, queue: str | None) -> Merger:

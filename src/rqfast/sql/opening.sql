@@ -136,6 +136,19 @@ ANALYZE sqlite_schema
 -- The numbers of the last requests of these lanes.
 SELECT lane, n FROM {lane} WHERE lane IN (SELECT value FROM json_each(:lanes))
 
+-- name: trim_queue
+-- parameters: version
+-- The queue whose table of lanes has the turn to cut the Raft log. The clients of all queues must agree on one.
+SELECT min(queue) FROM rqfast_schema WHERE version=:version
+
+-- name: trim_turn
+-- parameters: snapshot, log_size, growth, now
+-- Give one client the turn to cut the log. The next turn comes after a snapshot, or when the log has grown further.
+INSERT OR REPLACE INTO {lane}(lane,n,at,base)
+SELECT 'trim-log',:snapshot,max(:now,{t}),:log_size
+WHERE NOT EXISTS(SELECT 1 FROM {lane} WHERE lane='trim-log' AND n=:snapshot AND base+:growth>:log_size)
+RETURNING n
+
 -- name: identity_table
 -- One row for all queues. It tells this database from that of a stray node (backends/rqlite/http/identity.py).
 CREATE TABLE IF NOT EXISTS rqfast_database(one INTEGER PRIMARY KEY CHECK(one=1), id TEXT NOT NULL)

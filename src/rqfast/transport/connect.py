@@ -51,10 +51,10 @@ def connect(
             `dedup_window`, `dedup_scope` ("queue" or "group"), `timeout` (how long a call waits for the database) and
             `hub` (`unix:/path` of a hub, or False to ignore the variable RQFAST_HUB). rqlite also has
             `connect_retries`, `retry_delay` (by default, opening waits 30 times 1 s for a leader, whatever `timeout`
-            is), `auth`, `discover` and `ssl`, an `ssl.SSLContext`. For your own authority, use
-            `ssl.create_default_context(cafile="ca.pem")`. For a client certificate, call its
-            `load_cert_chain(certificate, key)`. SQLite also has `synchronous` and `busy_timeout`, which replaces
-            `timeout`. The options of the other database have no effect.
+            is), `auth`, `discover`, `trim_log` (False never asks the nodes to cut a large Raft log) and `ssl`, an
+            `ssl.SSLContext`. For your own authority, use `ssl.create_default_context(cafile="ca.pem")`. For a client
+            certificate, call its `load_cert_chain(certificate, key)`. SQLite also has `synchronous` and `busy_timeout`,
+            which replaces `timeout`. The options of the other database have no effect.
 
     Raises:
         ConfigError: the URL is missing or invalid, or an option is wrong.

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic
 
 from ..arguments import validation
-from ..arguments.database_url import default_discover, parse_nodes
+from ..arguments.database_url import TRIM_LOG_VARIABLE, default_discover, is_on, parse_nodes
 from ..arguments.options import TransportOptions, split_options
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..encoding.process_bound import ProcessBound
@@ -22,7 +22,7 @@ from .types import D, T
 if TYPE_CHECKING:
     from ..backends.rqlite.backend import RqliteBackend
 
-RQLITE_OPTIONS: dict[str, Any] = {"auth": None, "ssl": None, "discover": True}
+RQLITE_OPTIONS: dict[str, Any] = {"auth": None, "ssl": None, "discover": True, "trim_log": True}
 
 _open: weakref.WeakSet[RqliteTransport[Any]] = weakref.WeakSet()
 
@@ -41,7 +41,7 @@ class RqliteTransport(Transport[T], ProcessBound, Generic[T]):
         timeout: maximum seconds for a call, including retries and elections.
         clock: see `connect`.
         decode: see `connect`.
-        **options: see `connect`, also for `auth`, `ssl` and `discover`.
+        **options: see `connect`, also for `auth`, `ssl`, `discover` and `trim_log`.
 
     Raises:
         ConfigError: wrong URL, option or credentials.
@@ -159,9 +159,12 @@ def make_backend(
     if "discover" not in options:
         own["discover"] = default_discover()
     nodes, auth = parse_nodes(url, own["auth"], own["ssl"], own["discover"])
+    trim_log = own["trim_log"] if "trim_log" in options else is_on(TRIM_LOG_VARIABLE)
+    if not isinstance(trim_log, bool):
+        raise ConfigError(f"trim_log= must be True or False, got {trim_log!r}")
     seconds = validation.option_seconds(timeout, "timeout")
     wait = seconds if open_timeout is None else open_timeout
-    return shared, RqliteBackend(shared, nodes, own["discover"], auth, own["ssl"], seconds, wait)
+    return shared, RqliteBackend(shared, nodes, own["discover"], auth, own["ssl"], seconds, wait, trim_log)
 
 
 def _open_timeout(connect_retries: Any, retry_delay: Any) -> float:

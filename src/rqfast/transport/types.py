@@ -42,6 +42,7 @@ class BackendOptions(TypedDict, total=False):
     auth: tuple[str, str] | None
     ssl: ssl.SSLContext | None
     discover: bool
+    trim_log: bool
     synchronous: str
     busy_timeout: float | timedelta
 

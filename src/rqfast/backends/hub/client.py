@@ -35,8 +35,9 @@ class HubClient:
         texts: makes requests in the form that a hub takes.
     """
 
-    def __init__(self, path: str | None, queue: str | None, statements: Statements) -> None:
+    def __init__(self, path: str | None, queue: str | None, statements: Statements, trim_log: bool = True) -> None:
         self.path = path
+        self._trim_log = trim_log
         self._queue = queue
         self.texts: StatementTexts = StatementTexts(statements.queue, False)
         self._connection: HubConnection | None = None
@@ -48,7 +49,7 @@ class HubClient:
         if self.path is None:
             return
         hello = {"protocol": PROTOCOL, "queue": self._queue, "database": database, "tables": SCHEMA_VERSION}
-        hello |= dict.fromkeys(FEATURES, True)
+        hello |= dict.fromkeys(FEATURES, True) | ({} if self._trim_log else {"keep_log": True})
         tried = asyncio.Event()
         self._connecting = asyncio.create_task(self._stay_connected(self.path, hello, tried), name="rqfast: hub")
         with contextlib.suppress(TimeoutError):

@@ -22,6 +22,7 @@ from .http.client import EXECUTE, READ_SNAPSHOT, READ_WEAK, RqliteClient, deadli
 from .http.cluster import Cluster
 from .http.connector import wait_for_address
 from .http.replies import ReplyKind, too_large
+from .log_trimmer import LogTrimmer
 from .requests.exchange import Exchange
 from .requests.lane import Lane
 from .requests.lane_reads import read_lane_numbers
@@ -43,6 +44,7 @@ class RqliteBackend(Backend):
         auth: user and password.
         timeout: how long a call may take, in seconds.
         open_timeout: how long `open` waits for a leader, in seconds.
+        trim_log: whether to ask the nodes to cut large logs.
     """
 
     is_replicated = True
@@ -58,8 +60,9 @@ class RqliteBackend(Backend):
         ssl: ssl_module.SSLContext | None,
         timeout: float,
         open_timeout: float,
+        trim_log: bool = True,
     ) -> None:
-        self._arguments = (options, nodes, discover, auth, ssl, timeout, open_timeout)
+        self._arguments = (options, nodes, discover, auth, ssl, timeout, open_timeout, trim_log)
         self._options = options
         self._open_timeout = open_timeout
         self._was_opened = False
@@ -77,13 +80,14 @@ class RqliteBackend(Backend):
             Cluster(nodes, discover), auth=auth, ssl=ssl, lane_table=self.statements.names["lane"], timeout=timeout
         )
         self._texts = StatementTexts(self.statements.queue, True, self.statements.operate, self.statements.operations)
-        self.hub: HubClient = HubClient(chosen_hub(options), options.queue, self.statements)
+        self.hub: HubClient = HubClient(chosen_hub(options), options.queue, self.statements, trim_log)
         self._window = Window()
         self.lanes: Sequence[Lane] = [
             Lane(self._client, self.statements, self._texts, self._clock, options.dedup_window)
             for _ in range(MAX_IN_FLIGHT)
         ]
-        self._lender = Lender(self.lanes[0], self._upkeep)
+        self._trimmer = LogTrimmer(self._client, self.statements, self.now, trim_log)
+        self._lender = Lender(self.lanes[0], self._upkeep, self._trimmer.traffic)
 
     def lend(self) -> Loan | None:
         return self._lender.lend() if self.hub.path is None else None
@@ -113,6 +117,7 @@ class RqliteBackend(Backend):
     def resolve(self, batch: Batch, reply: Reply) -> ReplySummary:
         if reply.base is not None and (rows := batch.new_rows):
             self._window.link.on_stored(reply.base, rows, time.monotonic())
+            self._trimmer.traffic.on_stored(reply.base, rows, batch.size)
         summary = batch.resolve(reply, self._clock.now(), self._options.decoder, self._clock.now)
         self._clock.saw(summary.t)
         return summary
@@ -197,6 +202,9 @@ class RqliteBackend(Backend):
     async def lane_numbers(self, lanes: list[str]) -> dict[str, int]:
         return await read_lane_numbers(self._client, self.statements, lanes, self.timeout)
 
+    def keep_log(self, is_kept: bool) -> None:
+        self._trimmer.is_held = is_kept
+
     def begin_upkeep(self) -> bool:
         if is_due := self._upkeep.is_due:
             self._upkeep.postpone()
@@ -212,6 +220,7 @@ class RqliteBackend(Backend):
     async def close(self) -> None:
         await self._lender.close()
         await self.hub.close()
+        await self._trimmer.close(self._window.link.trip)
         with contextlib.suppress(Unavailable):
             await self._client.close()
 

@@ -101,6 +101,8 @@ class RqliteClient:
         self.write_seconds: float = 0.0
         # When the bytes of a slow read last moved, on the loop's clock.
         self.read_moved_at: float = -math.inf
+        # Gets the size of each write that a node has answered.
+        self.on_write: Callable[[int], None] | None = None
         self.identity = Identity(self)
         self.leaders = LeaderFinder(self)
 
@@ -188,6 +190,8 @@ class RqliteClient:
         result = await self.identity.check(post.node, await self._classified(post, names), names)
         result.names = names
         self._update_cluster(post.node, result)
+        if self.on_write is not None and post.is_answered and post.path.startswith(EXECUTE):
+            self.on_write(post.size)
         if result.text == FOREIGN or not post.is_answered:
             self.distrust(post.node, post.peer)
         return result

@@ -41,7 +41,7 @@ class Cluster:
     def learn(self, body: bytes) -> Named | None:
         """Store the addresses in a reply of /nodes. Return the leader."""
         leader = None
-        for name, advertised, leads, is_reached in _parse_nodes(body):
+        for name, advertised, leads, is_reached in parse_nodes(body):
             address = self.address(advertised)
             if address is not None:
                 self._addresses_by_id[name] = address
@@ -52,7 +52,7 @@ class Cluster:
 
     def is_led_by(self, node: str, body: bytes) -> bool:
         """Return True if a reply of /nodes names this node as the leader."""
-        return any(leads and self.address(advertised) == node for _, advertised, leads, _ in _parse_nodes(body))
+        return any(leads and self.address(advertised) == node for _, advertised, leads, _ in parse_nodes(body))
 
     @property
     def knows_all(self) -> bool:
@@ -108,7 +108,7 @@ class Cluster:
         return f"{'https' if self.seeds[0].startswith('https:') else scheme}://{host}"
 
 
-def _parse_nodes(body: bytes) -> list[tuple[str, str, bool, bool]]:
+def parse_nodes(body: bytes) -> list[tuple[str, str, bool, bool]]:
     """Return id, address or "", leader flag and reachable flag of each node in a reply of /nodes."""
     try:
         return [

@@ -74,6 +74,7 @@ class Post:
         on_written: gets the request just before its first byte is written. It can raise to prevent that.
         peer: the IP address to which it was written, or None if no byte was.
         connected_at: the monotonic time at which its connection was opened.
+        size: the bytes of its body.
         received: the bytes of the reply's body so far.
         is_piped: it was written before the reply to another request had come.
     """
@@ -86,6 +87,7 @@ class Post:
         self.is_piped: bool = False
         self.peer: str | None = None
         self.connected_at: float = math.inf
+        self.size: int = len(body)
         self.received: int = 0
         # The counts of received and of unsent bytes when `has_moved` last saw progress.
         self._mark: tuple[int, int] | None = None

@@ -81,7 +81,7 @@ RETURNING = frozenset(
     {
         "claim_heads", "dedup_seqs", "lanes_claim_heads", "operate_outcome", "outcome", "outcome_high", "run_claim",
         "table_outcome", "stored_ack", "stored_claim_any", "stored_claim_indexed", "stored_claim_list",
-        "stored_claim_prefix", "lone_claim", "lone_ack_claim", "lone_extend",
+        "stored_claim_prefix", "lone_claim", "lone_ack_claim", "lone_extend", "trim_turn",
     }
 )  # fmt: skip
 

@@ -32,6 +32,7 @@ from ..http.connector import KEEP_ALIVE
 from ..http.lent_connection import LentConnection, LentPost, borrow, can_lend
 from ..http.post import Endpoint
 from ..http.replies import HttpReply, ReplyKind, SendResult, classify_reply
+from ..log_size import Traffic
 from .exchange import Exchange
 from .lane import Lane
 from .link import LARGE
@@ -43,8 +44,8 @@ LOAN_SECONDS = 5.0
 class Lender:
     """Keeps the connection of one client's loans. Belongs to the event loop."""
 
-    def __init__(self, lane: Lane, upkeep: Upkeep) -> None:
-        self.lane, self.upkeep = lane, upkeep
+    def __init__(self, lane: Lane, upkeep: Upkeep, traffic: Traffic) -> None:
+        self.lane, self.upkeep, self.traffic = lane, upkeep, traffic
         self._connection: LentConnection | None = None
         self._borrowing: asyncio.Task[None] | None = None
         self._borrow_at = -math.inf
@@ -144,6 +145,7 @@ class LoneRequest:
         outcome = self.post.outcome = loan.connection.send(self.post, self.body, self.poll, on_late)
         if not isinstance(outcome, HttpReply) or loan.holder.value is not self:
             return None
+        loan.lender.traffic.on_write(len(self.body))
         result = classify_reply(outcome, program.names, loan.lender.lane.client.lane_table)
         if result.kind is not ReplyKind.APPLIED:
             return None
