@@ -32,11 +32,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--break", dest="broken", default="", choices=["", *FAULTY_CLIENTS], help="use a faulty client")
     parser.add_argument("--each", type=int, default=5, help="require at least N faults of each kind")
     parser.add_argument("--hub", action="store_true", help="send all requests through a hub, which fails too")
+    parser.add_argument(
+        "--imports", type=float, default=0, metavar="MB", help="also import MB a second, so that the logs are cut"
+    )
     for option, text in LINK_OPTIONS.items():
         parser.add_argument(option, type=milliseconds, default=0, metavar="MS", help=text)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("more", nargs="*", help="more arguments of rqfast soak, after --")
     given = parser.parse_args(arguments)
+    if given.imports < 0 or (given.imports and not given.nodes):
+        parser.error("--imports must be above 0, and needs at least one node")
     needs = {name: int(least * given.minutes) for name, least in EACH_MINUTE.items()}
     settings = Settings(
         given.nodes,
@@ -51,6 +56,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         given.hub,
         Delays(given.rtt, given.node_rtt),
         Delays(given.jitter, given.node_jitter),
+        given.imports,
     )
     return run(settings, _say)
 

@@ -8,6 +8,11 @@ With a delay, each call takes longer, so require fewer messages. A short run als
 
     python -m tests.soak --minutes 10 --every 15 --each 2 --rtt 40 --jitter 20 --node-rtt 10 --node-jitter 10 \
         -- --need-messages 50000
+
+The soak's own requests are too small to fill a Raft log. `--imports` adds large ones, in another queue. The run then
+fails unless each node has cut its log and has caught up at the end:
+
+    python -m tests.soak --minutes 10 --each 2 --imports 6
 """
 
 from __future__ import annotations
@@ -26,6 +31,7 @@ from pathlib import Path
 import rqfast
 from rqfast.backends.hub.address import HUB_VARIABLE
 from tests.soak.faulty_clients import VARIABLE
+from tests.soak.imports import Imports
 from tests.soak.injector import Injector
 from tests.soak.site import Site, site
 from tests.support.link import NO_DELAYS, Delays
@@ -55,6 +61,7 @@ class Settings:
         hub: whether all clients use a hub, which fails too.
         delays: the round trips between clients and nodes, and between nodes.
         jitter: the most that is added to these round trips at random.
+        imports: MB a second that another client imports meanwhile, 0 for none.
     """
 
     nodes: int = 3
@@ -69,6 +76,7 @@ class Settings:
     hub: bool = False
     delays: Delays = NO_DELAYS
     jitter: Delays = NO_DELAYS
+    imports: float = 0.0
 
 
 def run(settings: Settings, say: Say) -> int:
@@ -98,6 +106,7 @@ def run(settings: Settings, say: Say) -> int:
 def _soak(settings: Settings, place: Site, folder: Path, say: Say) -> int:
     faults = folder / "faults.jsonl"
     injector = Injector(place, faults, settings.every, settings.minutes * 60 - QUIET)
+    imports = Imports(place.cluster, place.url, settings.imports) if place.cluster and settings.imports else None
     (folder / "tmp").mkdir()
     with subprocess.Popen(
         _command(settings, place, faults),
@@ -115,11 +124,19 @@ def _soak(settings: Settings, place: Site, folder: Path, say: Say) -> int:
             if line.startswith("Soaking") and not began:
                 began = True
                 injector.start()
+                if imports:
+                    imports.start()
             elif line.startswith("Draining"):
                 threading.Thread(target=injector.stop, name="repair").start()
+                if imports:
+                    imports.stop()
     injector.stop()
     for reason in injector.failed:
         say(f"Cannot cause or repair a fault: {reason}")
+    if imports:
+        imports.stop()
+        if not imports.report(say):
+            return BROKEN
     rare = [f"{kind} ({times})" for kind, times in injector.made.items() if times < settings.each]
     if rare and not soak.returncode:
         say(f"Inconclusive: expected at least {settings.each} faults of each kind: {', '.join(rare)}")

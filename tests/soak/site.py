@@ -92,7 +92,8 @@ def site(
         links = stack.enter_context(closing(Links(delays, jitter)))
         if nodes:
             raft = stack.enter_context(closing(Links(Delays(0, delays.nodes), Delays(0, jitter.nodes))))
-            cluster = stack.enter_context(Cluster(nodes, advertise=raft.flags))
+            # At this level, a node's log shows each full copy that it has received.
+            cluster = stack.enter_context(Cluster(nodes, args=("-raft-log-level", "INFO"), advertise=raft.flags))
             proxies = stack.enter_context(ProxiedCluster(cluster, remember=REMEMBERED)).proxies
             # Discovery and redirects must not lead around the delay.
             addresses = {f"127.0.0.1:{one.upstream[1]}": urlsplit(links.url(one.url)).netloc for one in proxies}
