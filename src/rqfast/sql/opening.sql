@@ -144,9 +144,8 @@ SELECT min(queue) FROM rqfast_schema WHERE version=:version
 -- name: trim_turn
 -- parameters: snapshot, log_size, growth, now
 -- Give one client the turn to cut the log. The next turn comes after a snapshot, or when the log has grown further.
-INSERT OR REPLACE INTO {lane}(lane,n,at,base)
-SELECT 'trim-log',:snapshot,max(:now,{t}),:log_size
-WHERE NOT EXISTS(SELECT 1 FROM {lane} WHERE lane='trim-log' AND n=:snapshot AND base+:growth>:log_size)
+INSERT INTO {lane}(lane,n,at,base) VALUES('trim-log',:snapshot,max(:now,{t}),:log_size)
+ON CONFLICT(lane) DO UPDATE SET n=:snapshot,at=excluded.at,base=:log_size WHERE n<>:snapshot OR base+:growth<=:log_size
 RETURNING n
 
 -- name: identity_table
