@@ -60,6 +60,7 @@ include "core/calls/admin.pxi"
 # Producers: streams of messages whose callers do not wait for each commit.
 include "core/producers/streams.pxi"
 include "core/producers/bookmark.pxi"
+include "core/producers/seq_runs.pxi"
 include "core/producers/row_stream.pxi"
 
 # Batching: which operations share a request, and which result each gets.

@@ -58,7 +58,7 @@ class CoreClient:
         self._exchange(send)
         self._streams.advance()
         stream.end()
-        return stream.seqs
+        return stream.seqs.to_array()
 
     def claim(self, count: int, send: Send) -> list[Any]:
         call = _core.Claim(HOLDER, VISIBILITY, 0, count, True)

@@ -156,6 +156,12 @@ class Bookmark:
     def has_moved(self, error: BaseException) -> bool: ...
 
 @final
+class SeqRuns:
+    last: int
+    def __len__(self) -> int: ...
+    def to_array(self) -> array[int]: ...
+
+@final
 class RowStream(Stream):
     add_headers: Callable[[Any], Any] | None
     compress: bool
@@ -164,7 +170,7 @@ class RowStream(Stream):
     until: float
     bookmark: Bookmark | None
     taken: int
-    seqs: array[int]
+    seqs: SeqRuns
     duplicates: int
     unknown: int
     def __init__(

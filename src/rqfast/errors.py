@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from array import array
-from typing import Any
+from functools import cached_property
+from typing import Any, Protocol
 
 __all__ = [
     "Closed", "ConfigError", "InvalidMessage", "LeaseLost", "OutOfOrder", "OutcomeUnknown", "PublishIncomplete",
@@ -192,6 +193,11 @@ class QueueMissing(SchemaError):
     """The queue or its file does not exist. Internal: callers catch it as `SchemaError`."""
 
 
+class _PackedSeqs(Protocol):
+    def __len__(self) -> int: ...
+    def to_array(self) -> array[int]: ...
+
+
 class PublishIncomplete(RqfastError):
     """`publish_many` stopped half-way. `__cause__` says why.
 
@@ -202,11 +208,20 @@ class PublishIncomplete(RqfastError):
         unknown: how many items from this position on may have been published (int).
     """
 
-    def __init__(self, message: str, seqs: array[int], index: int, unknown: int) -> None:
+    def __init__(self, message: str, seqs: array[int] | _PackedSeqs, index: int, unknown: int) -> None:
         super().__init__(message)
-        self.seqs = seqs
+        self._seqs = seqs
         self.index = index
         self.unknown = unknown
+
+    @cached_property
+    def seqs(self) -> array[int]:
+        """The ids. After days of an endless source they need gigabytes, so they are listed only on request."""
+        return self._seqs.to_array() if hasattr(self._seqs, "to_array") else self._seqs
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        unpickle, (kind, args, state) = super().__reduce__()
+        return unpickle, (kind, args, state | {"seqs": self.seqs, "_seqs": self.seqs})
 
 
 class Closed(RqfastError):

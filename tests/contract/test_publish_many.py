@@ -1,5 +1,6 @@
 """publish_many keeps order, returns every seq, and reports what was stored if it stops half-way."""
 
+import random
 from array import array
 from collections.abc import AsyncIterator, Iterator
 from datetime import date
@@ -34,6 +35,24 @@ def test_it_tells_every_seq(q: Queue) -> None:
     assert isinstance(seqs, array)
     assert seqs.typecode == "q"
     assert list(seqs) == [row[0] for row in q.sql(f"SELECT seq FROM {q.table('messages')} ORDER BY seq")]
+
+
+@pytest.mark.parametrize("first", [1, 2**40, 2**62])
+def test_it_tells_the_seqs_of_duplicates_and_across_gaps(q: Queue, first: int) -> None:
+    """The seqs are kept as runs, whose distances and lengths take a byte for every seven bits."""
+    view, chance = q.open(), random.Random(first)
+    view.publish("other", 0)
+    q.execute("UPDATE sqlite_sequence SET seq=? WHERE name=?", first, q.table("messages").strip('"'))
+    numbers = list(range(300))
+    view.publish_many(Message("g", n, dedup_id=str(n)) for n in numbers)
+    for length in (1, 1, 2, 127, 128, 129, 1, 3):
+        view.publish_many(("other", 0) for _ in range(length))
+        start = chance.randrange(300 - length)
+        numbers += [*range(start, start + length), *range(len(numbers), len(numbers) + length)]
+    seqs = view.publish_many(Message("g", n, dedup_id=str(n)) for n in numbers)
+    stored = dict(q.sql(f"SELECT event,seq FROM {q.table('messages')} WHERE group_id='g'"))
+    assert seqs == array("q", [stored[str(n)] for n in numbers])
+    assert min(seqs) > first
 
 
 def test_nothing_is_nothing(q: Queue) -> None:

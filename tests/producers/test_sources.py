@@ -3,11 +3,13 @@
 import asyncio
 import gc
 import itertools
+import pickle
 import re
 import signal
 import sqlite3
 import threading
 import time
+import tracemalloc
 from contextlib import closing
 
 import pytest
@@ -221,3 +223,27 @@ def test_a_refused_call_leaves_nothing_behind(tmp_path, rows, resume, error):
     with rqfast.connect(tmp_path / "queue.db") as queue:
         before = objects_after(10)
         assert objects_after(2000) < before + 2000
+
+
+def test_the_ids_of_an_endless_source_take_no_memory_until_they_are_read(tmp_path):
+    def live():
+        gc.collect()
+        return tracemalloc.get_traced_memory()[0]
+
+    def rows():
+        yield from (("meter", n) for n in range(count))
+        raise EOFError
+
+    count = 100_000
+    with rqfast.connect(tmp_path / "queue.db") as queue:
+        queue.publish_many(("meter", n) for n in range(count))
+        tracemalloc.start()
+        try:
+            before = live()
+            with pytest.raises(rqfast.PublishIncomplete) as caught:
+                queue.publish_many(rows())
+            assert live() - before < 4 * count
+        finally:
+            tracemalloc.stop()
+    assert list(pickle.loads(pickle.dumps(caught.value)).seqs) == list(range(count + 1, 2 * count + 1))
+    assert list(caught.value.seqs) == list(range(count + 1, 2 * count + 1))

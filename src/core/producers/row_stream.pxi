@@ -1,7 +1,5 @@
 # RowStream: the stream of one `publish_many`. It turns rows into messages and collects their seqs.
 
-from array import array
-
 
 @cython.final
 cdef class RowStream(Stream):
@@ -39,7 +37,7 @@ cdef class RowStream(Stream):
     cdef public double until
     cdef public Bookmark bookmark
     cdef readonly Py_ssize_t taken
-    cdef readonly object seqs
+    cdef readonly SeqRuns seqs
     cdef readonly Py_ssize_t duplicates
     cdef readonly Py_ssize_t unknown
     cdef list unsent
@@ -61,7 +59,7 @@ cdef class RowStream(Stream):
         self.encode = encode
         self.max_rows = max_rows
         self.max_size = max_size
-        self.seqs = array("q")
+        self.seqs = SeqRuns()
         self.unsent = []
         self.fences = set()
         self.inherited = {}
@@ -169,7 +167,7 @@ cdef class RowStream(Stream):
         elif self.has_gap:
             self.unknown += 1
         else:
-            self.seqs.append(row.seq)
+            self.seqs._append(row.seq)
             self.duplicates += row.is_duplicate
         return 0
 

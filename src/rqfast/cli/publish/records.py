@@ -182,7 +182,7 @@ class RecordPublisher:
             self._held = [records.pop()]
             last = self._held[0][0] - 1
         if sent:
-            self._newest = sent[-1], None if stream.duplicates else stream.seqs[-1]
+            self._newest = sent[-1], None if stream.duplicates else stream.seqs.last
         self._save(stream, last, records)
 
     def _may_grow(self, records: Sequence[Record]) -> bool:

@@ -209,7 +209,7 @@ class RowFeed:
         if self._refusal is not None:
             raise self._refusal
         if cause is None:
-            return self.stream.seqs
+            return self.stream.seqs.to_array()
         bookmark = self.stream.bookmark
         if bookmark is not None and bookmark.has_moved(cause):
             cause = another_import(bookmark.name)
