@@ -165,7 +165,7 @@ def current_server() -> Iterator[CurrentServer]:
 
 @pytest.fixture
 def server(request: pytest.FixtureRequest, current_server: CurrentServer) -> Iterator[Server]:
-    """A new database. On a used node, a figure would depend on the benchmarks before it (`test_after_an_import`)."""
+    """A new database. On a used node, a figure would depend on the benchmarks before it."""
     current_server.close()
     server = current_server.with_nodes(request.param)
     if "disk" not in _results.machine:

@@ -1,4 +1,4 @@
-"""Figures for planning: disk space, the largest event, a used node, a failover, and the memory of `publish_many`."""
+"""Figures for planning: disk space, the largest event, a failover, and the memory of `publish_many`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ from rqfast import connect
 from tests.support.cluster import Cluster
 
 from .harness.claims import MS
-from .harness.compare import PER_SECOND
 from .harness.report import Report, Row
 from .harness.servers import Server
 from .harness.sizes import Sizes
@@ -27,8 +26,6 @@ pytestmark = [pytest.mark.timeout(300)]
 ON_FILES_TOO = True
 
 MIB = 1 << 20
-# With its default flags, a node keeps this many requests in its log after a snapshot.
-KEPT_REQUESTS = 10_240
 
 
 def test_disk_space(report: Report, sizes: Sizes, tmp_path: Path) -> None:
@@ -60,33 +57,6 @@ def test_largest_event(server: Server, report: Report, rounds: int) -> None:
             publish()
         assert queue.stats().messages == rounds
     report.add(Row(GROUP, server.name, "publish an event of 16 MiB", "", "ms", times, [], None))
-
-
-@pytest.mark.only(1)
-def test_after_an_import(server: Server, report: Report, sizes: Sizes, rounds: int) -> None:
-    """Each commit of a node's log also writes the list of its free pages, which an old import makes long.
-
-    See `Tx.Commit` in bbolt's tx.go, and `New` in store/log/log.go of rqlite v10.2.7.
-    """
-    megabytes, calls = 500, sizes.scaled(1000)
-
-    def rate(calls: int) -> float:
-        orders = list(Work(calls, 100).rows())
-        start = time.perf_counter()
-        for group, order in orders:
-            queue.publish(group, order)
-        return calls / (time.perf_counter() - start)
-
-    with connect(server.url, timeout=60) as queue:
-        new = [rate(calls) for _ in range(rounds)]
-        for _ in range(megabytes // 100):
-            queue.publish_many(("import", "x" * 10_000) for _ in range(sizes.scaled(10_000)))
-            queue.purge(everything=True)
-        rate(sizes.scaled(KEPT_REQUESTS))
-        server.snapshot()
-        used = [rate(calls) for _ in range(rounds)]
-    what = f"`publish` in a blocking loop, after {megabytes} MB have left the log"
-    report.add(Row(GROUP, server.name, what, "a new node", PER_SECOND, used, new, None))
 
 
 @pytest.mark.only(3)

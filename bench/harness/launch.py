@@ -58,23 +58,31 @@ class Program:
         server.drop(None)
         if self.other_groups:
             _add_groups(server, messages, self.other_groups, source)
-        job = [server.leader_url if self.legacy else server.url, messages, work.groups, self.size]
+        cost, done = self.launch(server, messages, work.groups, source)
+        if self.function.__name__.startswith("publish"):
+            check_published(server, None, replace(work, messages=messages + self.other_groups))
+        else:
+            check_worked(server, None, work, done, self.other_groups if self.drains else None)
+        return cost
+
+    def launch(
+        self, server: Server, messages: int, groups: int, source: Path = CURRENT
+    ) -> tuple[Cost, list[tuple[str, int]]]:
+        """Run it on the queue as it is. Return its cost and the handled messages, which the caller must check."""
+        job = [server.leader_url if self.legacy else server.url, messages, groups, self.size]
         arguments = [self.function.__module__, self.function.__name__, json.dumps(job), json.dumps(self.options)]
         with _process(arguments, source) as process:
             assert process.stdin and process.stdout
             assert process.stdout.readline() == "ready\n", "the program did not start, see its stderr"
-            with measured(server, work.messages) as cost:
+            with measured(server, messages) as cost:
                 print(file=process.stdin, flush=True)
                 assert process.stdout.readline() == "finished\n", "the program failed or hung, see its stderr"
             result = json.loads(process.communicate("\n")[0])
         assert Path(result["package"]).parents[1] == source, f"the program imported {result['package']}"
         cost.seconds, cost.cpu, cost.latencies = result["seconds"], result["cpu"], result["latencies"]
         cost.imported, cost.memory = result["imported"], result["memory"]
-        if self.function.__name__.startswith("publish"):
-            check_published(server, None, replace(work, messages=messages + self.other_groups))
-        else:
-            check_worked(server, None, work, result["done"], self.other_groups if self.drains else None)
-        return cost
+        cost.messages, cost.progress = result["messages"], result["progress"]
+        return cost, result["done"]
 
 
 def _add_groups(server: Server, first: int, groups: int, source: Path) -> None:

@@ -17,6 +17,7 @@ class Cost:
 
     `how` names the chosen setting, such as the number of callers. `latencies` are those of some calls, in seconds.
     `imported` counts the rows of an import that ran meanwhile. `memory` is the peak of a program, in MB.
+    `progress` has seconds since the start, each with the number of messages that were stored by then.
     """
 
     messages: int
@@ -29,6 +30,7 @@ class Cost:
     latencies: list[float] = field(default_factory=list)
     imported: int | None = None
     memory: float | None = None
+    progress: list[tuple[float, int]] = field(default_factory=list)
 
     @property
     def rate(self) -> float:

@@ -34,6 +34,8 @@ class Sizes(NamedTuple):
     groups: tuple[int, int, int] = (1_000, 100_000, 1_000_000)
     other_groups: int = 200_000
     handled: int = 10_000
+    # The seconds of the long import, and of its worker.
+    long: float = 60.0
     plain_callers: tuple[int, ...] = (1, 8, 64)
     # On one node, and elsewhere.
     rounds: tuple[int, int] = (3, 2)
@@ -69,6 +71,7 @@ QUICK = Sizes(
     groups=(100, 400, 1000),
     other_groups=2000,
     handled=100,
+    long=1.0,
     plain_callers=(8,),
     rounds=(1, 1),
     extra_seconds=0,

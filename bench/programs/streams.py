@@ -1,11 +1,11 @@
-"""The programs of `bench/test_network.py` on Redis Streams. They use one stream, and one reader keeps its order."""
+"""The programs of the comparisons with Redis Streams. They use one stream, and one reader keeps its order."""
 
 from __future__ import annotations
 
 import asyncio
 import multiprocessing
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import orjson
@@ -27,12 +27,13 @@ def _connect(url: str) -> Any:
     return redis
 
 
-def _fill(job: Job, redis: Any) -> None:
+def _fill(job: Job, redis: Any, rows: Iterable[object] | None = None) -> None:
     pipeline = redis.pipeline(transaction=False)
-    for row in job.rows():
+    for count, row in enumerate(rows or job.rows(), 1):
         pipeline.xadd(STREAM, {"row": orjson.dumps(row)})
         if len(pipeline) == PIPELINE:
             pipeline.execute()
+            job.note_progress(count)
     pipeline.execute()
 
 
@@ -66,6 +67,19 @@ def consume_after_pipelines(job: Job, url: str) -> None:
     with _connect(url) as redis, job.timed():
         _fill(job, redis)
     _read_back(job, url)
+
+
+def publish_in_pipelines(job: Job, url: str, seconds: float) -> None:
+    """Publish for `seconds`. Then read the stream in parts, because it is too long for one reply."""
+    with _connect(url) as redis:
+        with job.timed():
+            _fill(job, redis, job.rows_for(seconds))
+        count, start = 0, b"-"
+        while entries := redis.xrange(STREAM, start, count=PIPELINE):
+            numbers = [orjson.loads(fields[b"row"])[1]["number"] for _, fields in entries]
+            assert numbers == list(range(count, count + len(entries))), "a message was lost, doubled or out of order"
+            count, start = count + len(entries), b"(" + entries[-1][0]
+    assert count == job.messages, f"the stream has {count} of {job.messages} messages"
 
 
 async def consume_after_tasks(job: Job, url: str, tasks: int) -> None:
