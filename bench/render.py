@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import re
 from collections.abc import Callable, Iterable, Iterator
+from operator import attrgetter
 from pathlib import Path
 from statistics import median
 
@@ -22,13 +23,16 @@ START, END = "<!-- make bench writes this table -->", "<!-- end of the table -->
 NOT_MEASURED = "This run did not measure them."
 PLACES = ("SQLite file", "1 node", "3 nodes", "dev server")
 PAGES = Path(__file__).with_name("pages")
-LONE, SHARED = "`publish` in a blocking loop", "`publish_many`"
+LONE, SHARED, WORKER = "`publish` in a blocking loop", "`publish_many`", "the README's worker"
+# The rates of these programs come only from the long run. Their short rounds give only ratios.
+LONG_PROGRAMS = (SHARED, WORKER)
+SHORT_ROUNDS = "short rounds"
 # The programs in the README's table, and their titles there.
 README_ROWS = {
     LONE: "`publish`, one call at a time",
     SHARED: "`publish_many`, with shared commits",
     "`claim` and `ack` in a blocking loop": "`claim` and `ack`, one call at a time",
-    "the README's worker": "a worker, with shared commits",
+    WORKER: "a worker, with shared commits",
 }
 # The heading of each group. Groups with the same heading share a table.
 GROUPS = {
@@ -90,8 +94,9 @@ def write(results: Results, root: Path) -> None:
     if programs:
         charts.programs(folder / "programs.svg", programs, places_of(programs))
         chart = f"![{charts.TITLE}]({folder.name}/programs.svg)"
-    own_tables = ("distance", "live", "size", "peers")
-    distant, live, sized, peers = ([row for row in rows if row.group == group] for group in own_tables)
+    own_tables = ("distance", "live", "size", "peers", "long", "used", "one call at a time")
+    distant, live, sized, peers, long, used, lone = ([row for row in rows if row.group == one] for one in own_tables)
+    ours = [row for row in long if row.server in PLACES]
     rates = by_round_trip("program, 10,000 groups", distant)
     if distant:
         charts.distance(folder / "distance.svg", distant)
@@ -99,7 +104,10 @@ def write(results: Results, root: Path) -> None:
     fill(
         root / "docs" / "benchmarks.md",
         chart=chart,
-        programs=by_place(["program"], programs, lambda row: rounded(row.ours) + in_brackets(row)),
+        programs=by_place(["program", "run"], ours + programs, program_figure, length_of),
+        long=over_time([row for row in long if row.what == SHARED], folder),
+        used=by_place(["afterwards", "against"], used, figure) if used else NOT_MEASURED,
+        lone=by_place(["work"], lone, figure) if lone else NOT_MEASURED,
         size=by_size(sized, folder),
         peers=by_place(["work", "against"], peers, figure) if peers else NOT_MEASURED,
         run=the_run(results),
@@ -112,7 +120,8 @@ def write(results: Results, root: Path) -> None:
         sections="\n\n".join(filter(None, sections(results, others, folder))),
     )
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    readme = f"{readme[: readme.index(START)]}{START}\n\n{headline(programs, peers)}\n\n{readme[readme.index(END) :]}"
+    speed = headline(programs, ours, peers)
+    readme = f"{readme[: readme.index(START)]}{START}\n\n{speed}\n\n{readme[readme.index(END) :]}"
     (root / "README.md").write_text(readme, encoding="utf-8")
 
 
@@ -145,12 +154,29 @@ def figure(row: Row) -> str:
     return spread_text(row.ours, row.unit) + in_brackets(row)
 
 
-def by_place(heading: list[str], rows: list[Row], cell: Callable[[Row], str]) -> str:
-    """Return a table with a column for each place. A second heading adds a column that names the other side."""
+def program_figure(row: Row) -> str:
+    """Return a cell of the first table."""
+    if row.group == "programs" and row.what in LONG_PROGRAMS:
+        return in_brackets(row).strip()
+    return rounded(row.ours) + in_brackets(row)
+
+
+def length_of(row: Row) -> str:
+    """Return the kind of run that a row of the first table comes from."""
+    return f"{row.extra['seconds']:g} seconds" if row.group == "long" else SHORT_ROUNDS
+
+
+def by_place(
+    heading: list[str],
+    rows: list[Row],
+    cell: Callable[[Row], str],
+    detail: Callable[[Row], str] = attrgetter("against"),
+) -> str:
+    """Return a table with a column for each place. A second heading adds a column, by default with the other side."""
     places = places_of(rows)
     lines: dict[tuple[str, ...], dict[str, str]] = {}
     for row in rows:
-        lines.setdefault((row.what, row.against)[: len(heading)], {})[row.server] = cell(row)
+        lines.setdefault((row.what, detail(row))[: len(heading)], {})[row.server] = cell(row)
     return table([*heading, *places], ([*key, *(of.get(place, "") for place in places)] for key, of in lines.items()))
 
 
@@ -174,13 +200,33 @@ def by_size(rows: list[Row], folder: Path) -> str:
     return f"![{charts.SIZE_TITLE}]({folder.name}/size.svg)\n\n{rates}"
 
 
-def headline(programs: list[Row], peers: list[Row]) -> str:
-    """Return the README's two sentences and its table: a few ordinary programs, and the worst loss."""
-    places = places_of(programs)
+def over_time(imports: list[Row], folder: Path) -> str:
+    """Draw the rates during the long imports. Return the chart's Markdown and a table."""
+    ours = [row for place in PLACES for row in imports if row.server == place]
+    if not ours:
+        return NOT_MEASURED
+    other = next((row for row in imports if row.server not in PLACES), None)
+    charts.over_time(folder / "long.svg", ours, other)
+    rows = [*ours, other] if other else ours
+    part = ours[0].extra["seconds"] / len(ours[0].extra["rates"])
+    lines = [
+        ["messages", *(rounded([row.extra["messages"]]) for row in rows)],
+        ["messages a second", *(rounded(row.ours) for row in rows)],
+        [f"the same in the slowest {part:.2g} seconds", *(rounded([min(row.extra["rates"])]) for row in rows)],
+    ]
+    figures = table([f"an import of {length_of(ours[0])}", *(row.server for row in rows)], lines)
+    return f"![{charts.LONG_TITLE}]({folder.name}/long.svg)\n\n{figures}"
+
+
+def headline(programs: list[Row], long: list[Row], peers: list[Row]) -> str:
+    """Return the README's sentences and its table: a few ordinary programs, and the worst loss."""
+    places = places_of(programs + long)
     lines = []
     for what, title in README_ROWS.items():
-        if rates := {row.server: rounded(row.ours) for row in programs if row.what == what}:
-            lines.append([title, *(rates.get(place, "") for place in places)])
+        if found := [row for row in (long if what in LONG_PROGRAMS else programs) if row.what == what]:
+            rates = {row.server: rounded(row.ours) for row in found}
+            length = f", for {length_of(found[0])}" if what in LONG_PROGRAMS else ""
+            lines.append([title + length, *(rates.get(place, "") for place in places)])
     if losses := worst_losses([row for row in programs + peers if row.server in places]):
         # Of several rows for one place, the last one has the lowest ratio.
         cells = {row.server: f"{name_of(row)} is {times(1 / (row.ratio or 1))} as fast" for row in losses[::-1]}
@@ -190,7 +236,8 @@ def headline(programs: list[Row], peers: list[Row]) -> str:
     if (lone := gains.get(LONE)) and (shared := gains.get(SHARED)):
         text += (
             "\nAgainst the [pure-Python transport](docs/guides/moving-over.md) that it replaces, rqfast publishes on "
-            f"one node {times(lone)} as fast\none call at a time, and {times(shared)} as fast with shared commits."
+            f"one node {times(lone)} as fast\none call at a time, and {times(shared)} as fast with shared commits. "
+            f"Both ratios are from {SHORT_ROUNDS}, and a long import can gain less."
         )
     return f"{text}\n\n{table(['messages a second', *places], lines)}"
 

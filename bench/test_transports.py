@@ -6,8 +6,10 @@ The plugin runs one entry after the other. Lone calls differ too little for that
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from dataclasses import replace
 from operator import itemgetter
 from typing import Any
 
@@ -15,6 +17,8 @@ import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
 import rqfast
+from rqfast.arguments.database_url import parse_database_url
+from rqfast.maintenance.schema_admin import finish_migration
 
 from .harness.compare import LEGACY, PER_SECOND, RQFAST
 from .harness.entry import MIN_MESSAGES, TASKS, WRITE_TIME, Entry
@@ -36,7 +40,7 @@ pytestmark = pytest.mark.timeout(1800)
 SIDES = {OURS: (Rqfast, 50), THEIRS: (PurePython, 4)}
 BLOCKING_ROUNDS = 8
 BLOCKING, IN_TASKS = "blocking", f"{TASKS}-tasks"
-LONE_MESSAGES, LONE_ROUNDS = 24, 12
+LONE_MESSAGES, LONE_ROUNDS = 24, 7
 # The goals on one node and on three.
 LONE_GOALS = {lone.PUBLISH: (1.35, 0.88), lone.NACK: (1, 0.8), lone.CLAIM_AND_ACK: (2.3, 1.7), lone.IN_TURN: (1.7, 1.3)}
 
@@ -143,24 +147,32 @@ def test_nack(entry: Entry, mode: str) -> None:
 
 
 def test_lone_calls(server: Server, report: Report, sizes: Sizes, pytestconfig: pytest.Config) -> None:
-    """rqfast has the default queue, with its triggers for legacy clients. The other side's tables have no triggers."""
+    """rqfast has the default queue, first with its triggers for legacy clients. The other side's tables have none."""
     option, target = pytestconfig.option, Target(server.name, server.leader_url)
     delay = option.rtt + option.node_rtt
     messages = max(MIN_MESSAGES, round(LONE_MESSAGES * sizes.factor / (1 + delay / WRITE_TIME)))
+    rounds = option.rounds or (2 if sizes is QUICK or delay else LONE_ROUNDS)
     pairs = {work: Pair(RQFAST, LEGACY, itemgetter(work)) for work in LONE_GOALS}
-    rates: dict[str, list[dict[str, float]]] = {RQFAST: [], LEGACY: []}
-    with ExitStack() as stack:
-        queues = {
-            RQFAST: stack.enter_context(rqfast.connect(server.url, decode=Event.model_validate_json)),
-            LEGACY: PurePython(target, stack.enter_context(target.scratch_queue()), stack).blocking,
-        }
-        rounds = option.rounds or (2 if sizes is QUICK or delay else LONE_ROUNDS)
-        for side in schedule.turns(rounds, rates, list(pairs.values())):
-            rates[side].append(lone.rates_of(queues[side], messages))
-    for work, pair in pairs.items():
-        ours, theirs = map(list, pair.ratio(rates))
-        goal = None if delay else LONE_GOALS[work][server.nodes > 1]
-        report.add(Row("one call at a time", server.name, work, LEGACY, PER_SECOND, ours, theirs, goal))
+    # Both phases share the time for extra rounds.
+    turns = replace(schedule, extra_seconds=schedule.extra_seconds / 2).turns
+
+    def measure(phase: str) -> None:
+        rates: dict[str, list[dict[str, float]]] = {RQFAST: [], LEGACY: []}
+        with ExitStack() as stack:
+            queues = {
+                RQFAST: stack.enter_context(rqfast.connect(server.url, decode=Event.model_validate_json)),
+                LEGACY: PurePython(target, stack.enter_context(target.scratch_queue()), stack).blocking,
+            }
+            for side in turns(rounds, rates, list(pairs.values())):
+                rates[side].append(lone.rates_of(queues[side], messages))
+        for work, pair in pairs.items():
+            ours, theirs = map(list, pair.ratio(rates))
+            what, goal = f"{work}, {phase}", None if delay else LONE_GOALS[work][server.nodes > 1]
+            report.add(Row("one call at a time", server.name, what, LEGACY, PER_SECOND, ours, theirs, goal))
+
+    measure("during a move")
+    assert asyncio.run(finish_migration(parse_database_url(server.url))).triggers, "the queue had no triggers to remove"
+    measure("after `schema finish`")
 
 
 @each_side

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from html import escape
 from math import ceil, floor, log10
 from pathlib import Path
@@ -10,9 +10,10 @@ from statistics import median
 
 from .report import Row
 
-TITLE = "Messages per second of the ordinary programs, on a logarithmic scale"
-DISTANCE_TITLE = "Messages per second against the round-trip time, on a logarithmic scale"
-SIZE_TITLE = "Messages per second against the size of events, on logarithmic scales"
+TITLE = "Messages per second of the ordinary programs in short rounds, on a logarithmic scale"
+DISTANCE_TITLE = "Messages per second in short rounds against the round-trip time, on a logarithmic scale"
+SIZE_TITLE = "Messages per second in short rounds against the size of events, on logarithmic scales"
+LONG_TITLE = "Messages per second during one long import"
 # The chart has its own white card, so that it looks the same on a light and on a dark page.
 STYLE = """
   text { font: 13px "DejaVu Sans", Verdana, Arial, sans-serif; fill: #1f2533 }
@@ -83,7 +84,7 @@ def distance(path: Path, rows: Sequence[Row]) -> None:
     }
     ticks = {round_trip(row): str(round_trip(row)) for row in rows}
     legend = "rqfast", max(row.against for row in rows)
-    _lines(path, DISTANCE_TITLE, legend, panels, "round trip, ms", ticks, _powers(rows))
+    _lines(path, DISTANCE_TITLE, legend, panels, "round trip, ms", ticks, _decades(rows))
 
 
 def size(path: Path, rows: Sequence[Row], places: Sequence[str]) -> None:
@@ -95,7 +96,23 @@ def size(path: Path, rows: Sequence[Row], places: Sequence[str]) -> None:
         position = log10(row.extra["bytes"])
         ticks[position] = row.extra["label"]
         panels[row.server][SIDES[legend.index(row.extra["program"])]][position] = row.ours
-    _lines(path, SIZE_TITLE, legend, panels, "size of an event", ticks, _powers(rows))
+    _lines(path, SIZE_TITLE, legend, panels, "size of an event", ticks, _decades(rows))
+
+
+def over_time(path: Path, rows: Sequence[Row], other: Row | None) -> None:
+    """Draw a panel per place, with the rate in each part of its import. Each also has the line of the other queue."""
+    seconds = rows[0].extra["seconds"]
+
+    def line(row: Row | None) -> dict[float, list[float]]:
+        rates = row.extra["rates"] if row else []
+        return {(part + 0.5) * seconds / len(rates): [rate] for part, rate in enumerate(rates)}
+
+    panels = {row.server: {"ours": line(row), "theirs": line(other)} for row in rows}
+    highest = max(rate for row in (*rows, other) if row for rate in row.extra["rates"])
+    step = next(step for power in range(9) for digit in (1, 2, 5) if 6 * (step := digit * 10**power) >= highest)
+    levels = {rate: f"{rate / 1000:g}k" if rate else "0" for rate in range(0, ceil(highest) + step, step)}
+    ticks = {seconds * quarter / 4: f"{seconds * quarter / 4:g}" for quarter in range(5)}
+    _lines(path, LONG_TITLE, ("rqfast", other.server if other else ""), panels, "seconds", ticks, levels, float)
 
 
 def _lines(
@@ -105,33 +122,34 @@ def _lines(
     panels: Mapping[str, Panel],
     axis: str,
     ticks: Mapping[float, str],
-    powers: tuple[int, int],
+    levels: Mapping[int, str],
+    scale: Callable[[float], float] = log10,
 ) -> None:
-    """Draw panels next to each other, with the same axes."""
-    low, high = powers
+    """Draw panels next to each other, with the same axes. `scale` turns a rate into a level of the vertical one."""
+    low, high = min(levels), max(levels)
     bottom = TOP + PLOT
     width = max(len(panels) * (AXIS + PLOT) + 2 * MARGIN, 640)
 
     def x_of(left: int, position: float) -> int:
         return round(left + (position - min(ticks)) / (max(ticks) - min(ticks) or 1) * PLOT)
 
-    def y_of(power: float) -> int:
-        return round(bottom - (power - low) / (high - low) * PLOT)
+    def y_of(level: float) -> int:
+        return round(bottom - (level - low) / (high - low) * PLOT)
 
     parts = _card(width, bottom + 3 * MARGIN, heading, *(name.replace("`", "") for name in legend))
     for number, (title, panel) in enumerate(panels.items()):
         left = AXIS + number * (AXIS + PLOT)
         parts.append(_text(left, TOP - 12, title.replace("`", ""), "head"))
         parts.append(_text(left + PLOT // 2, bottom + 34, axis, "tick"))
-        for power in range(low, high + 1):
-            y = y_of(power)
-            parts.append(f'<path class="grid" d="M{left} {y}h{PLOT}"/>' + _text(left - 9, y + 4, _label(power), "axis"))
+        for level, label in levels.items():
+            y = y_of(level)
+            parts.append(f'<path class="grid" d="M{left} {y}h{PLOT}"/>' + _text(left - 9, y + 4, label, "axis"))
         for position, label in sorted(ticks.items()):
             x = x_of(left, position)
             parts.append(f'<path class="grid" d="M{x} {TOP}V{bottom}"/>' + _text(x, bottom + 18, label, "tick"))
         for side in reversed(SIDES):
             rates = sorted(panel[side].items())
-            points = [(x_of(left, position), y_of(log10(median(rounds)))) for position, rounds in rates if rounds]
+            points = [(x_of(left, position), y_of(scale(median(rounds)))) for position, rounds in rates if rounds]
             line = " ".join(f"{x},{y}" for x, y in points)
             parts += [f'<polyline class="{side}" points="{line}"/>', *(_dot(x, y, side) for x, y in points)]
     path.write_text("\n".join([*parts, "</svg>\n"]), encoding="utf-8")
@@ -147,6 +165,12 @@ def _powers(rows: Sequence[Row]) -> tuple[int, int]:
     powers = [log10(median(side)) for row in rows for side in (row.ours, row.theirs) if side]
     low = floor(min(powers))
     return low, max(ceil(max(powers)), low + 1)
+
+
+def _decades(rows: Sequence[Row]) -> dict[int, str]:
+    """Return the labels of a logarithmic axis, by their powers of ten."""
+    low, high = _powers(rows)
+    return {power: _label(power) for power in range(low, high + 1)}
 
 
 def _label(power: int) -> str:

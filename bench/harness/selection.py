@@ -98,7 +98,10 @@ def select(config: pytest.Config, items: list[pytest.Item], is_whole: bool) -> l
         raise pytest.UsageError(ONLY_SHORT)
     if long and config.option.rtt and find_rqlited() is None:
         raise pytest.UsageError("--rtt needs rqlited on PATH for the long comparisons")
-    return sorted(long if is_long_run(config) and SHORT not in named else short + long, key=_order)
+    if is_long_run(config) and SHORT not in named:
+        # The pages show the lone calls, but no entry of the plugin.
+        short = [item for item in short if "report" in getattr(item, "fixturenames", ())]
+    return sorted(short + long, key=_order)
 
 
 def _marks_allow(item: pytest.Item, is_whole: bool) -> bool:

@@ -79,7 +79,7 @@ class Summary:
 def _figures_of(item: Any, place: str) -> Iterator[Figure]:
     if report := item.funcargs.get("report"):
         for row in report.data.get("rows", []):
-            work = "alternating: " + row["what"].replace("`", "").removesuffix(" in turn")
+            work = "alternating: " + row["what"].replace("`", "").replace(" in turn", "")
             yield Figure(place, work, OURS, median(row["ours"]))
             yield Figure(place, work, THEIRS, median(row["theirs"]))
     elif "work" in (info := item.funcargs["benchmark"].extra_info):

@@ -8,10 +8,13 @@ import subprocess
 import sys
 from collections import defaultdict
 from pathlib import Path
+from statistics import fmean
 
 import pytest
 
 import rqfast
+from bench import render
+from bench.harness.results import Results
 from bench.harness.target import Target
 from tests.support.cluster import Cluster, find_rqlited, make_certificate
 from tests.support.ports import closed_port
@@ -83,10 +86,11 @@ def test_each_kind_of_work_is_a_group_with_an_entry_for_each_side(tmp_path):
     assert len(list(tmp_path.glob("chart*.svg"))) == len(groups)
     tables = shown.split("one call at a time, ")[1:]
     assert len(tables) == (2 if find_rqlited() else 1)
-    assert all(table.count("pure-Python transport") == 4 for table in tables)
+    assert all(table.count("pure-Python transport") == 8 for table in tables)
 
     alternating = check_summary(shown, tmp_path / "run.json")
-    assert len(alternating) == 4 * len(tables)
+    assert len(alternating) == 8 * len(tables)
+    assert sum(work.endswith("after schema finish") for _, work in alternating) == 4 * len(tables)
     assert [rate for cells in alternating.values() for rate in cells[:2]] == re.findall(r"(\S+) /s", "".join(tables))
     assert "mean little, because --quick" in shown and ("rqlited is missing" in shown) == (not find_rqlited())
 
@@ -224,3 +228,20 @@ def test_a_long_comparison_reports_rows_and_nothing_to_the_plugin(tmp_path):
     [(name, found)] = json.loads((tmp_path / "rows.json").read_bytes())["benchmarks"].items()
     assert name.endswith("test_disk_space") and found["outcome"] == "passed"
     assert found["rows"][0]["what"] in shown and "Name (time in" not in shown
+
+
+@pytest.mark.cluster
+def test_the_long_run_and_the_lone_calls_reach_the_page(tmp_path: Path) -> None:
+    options = ["--nodes=1", "-k", "test_import_and_worker or test_lone_calls"]
+    bench("bench/", f"--results={tmp_path}/rows.json", *options)
+    results = Results.load(tmp_path / "rows.json")
+    long = [row for row in results.rows() if row.group == "long"]
+    assert [row.what for row in long] == 2 * [render.SHARED, render.WORKER]
+    for row in long[::2]:
+        assert row.extra["messages"] / row.ours[0] >= row.extra["seconds"]
+        assert fmean(row.extra["rates"]) == pytest.approx(row.ours[0])
+
+    render.write(results, tmp_path)
+    page = (tmp_path / "docs/benchmarks.md").read_text(encoding="utf-8")
+    for start in ("the largest `raft.db`", "`publish`, one call at a time", "`nack`, after `schema finish`"):
+        assert f"\n| {start} |" in page

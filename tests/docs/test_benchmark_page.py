@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import asdict
+from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
@@ -26,6 +27,11 @@ def row(group, what, against, ours, theirs, place="1 node", unit="/s"):
     return asdict(Row(group, place, what, against, unit, ours, theirs, None))
 
 
+def long_run(what: str, rate: float, place: str = "1 node", rates: tuple[float, ...] = ()) -> dict[str, object]:
+    extra = {"seconds": 60.0, "messages": 60 * rate, "rates": list(rates)}
+    return row("long", what, "", [rate], [], place) | {"extra": extra}
+
+
 def written(results, folder):
     """Return both pages as one text, and the text between the README's markers."""
     render.write(results, folder)
@@ -43,15 +49,15 @@ def test_a_run_with_a_failure_is_written_with_only_its_measured_figures(tmp_path
     loop = Cost(100, 0.5, cpu=0.01, server_cpu=0.03, entries=100, requests=200)
     results = Results()
     results.expect(["first", "second", "third"])
-    results.record("first", "passed", {"rows": [program(WORKER, loop, [400])]})
+    results.record("first", "passed", {"rows": [program(LOOP, loop, [400])]})
     results.record("second", "failed", {"rows": [program("fleet", Cost(12_345, 1.0), [])]})
     results.save(tmp_path / "results.json")
 
     page, readme = written(Results.load(tmp_path / "results.json"), tmp_path)
 
-    assert f"| program | 1 node |\n|---|---|\n| {WORKER} | 200 (0.5x) |\n| fleet | 12,300 |\n" in page
-    assert "| messages a second | 1 node |\n|---|---|\n| a worker, with shared commits | 200 |\n" in readme
-    assert f"| {WORKER} | 1 | 2 | 100 | 300 |" in page and page.count("| fleet |") == 1
+    assert f"|---|\n| {LOOP} | short rounds | 200 (0.5x) |\n| fleet | short rounds | 12,300 |\n" in page
+    assert "| messages a second | 1 node |\n|---|---|\n| `publish`, one call at a time | 200 |\n" in readme
+    assert f"| {LOOP} | 1 | 2 | 100 | 300 |" in page and page.count("| fleet |") == 1
     assert "| `second` | failed |\n| `third` | not run |" in page
     assert "77" not in page and "`first`" not in page
 
@@ -86,7 +92,8 @@ def test_the_page_starts_with_a_chart_of_the_programs(tmp_path):
 def test_a_program_has_one_rate_in_each_place(tmp_path, group):
     """Other benchmarks run an ordinary program again, on either side, and get other rates."""
     what = "another program" if group in render.OWN_RATES else WORKER
-    results = run_of(program(WORKER, Cost(3420, 1.0), []), row(group, what, WORKER, [7482], [3741]))
+    short = program(WORKER, Cost(5130, 1.0), [])
+    results = run_of(long_run(WORKER, 3420), short, row(group, what, WORKER, [7482], [3741]))
     page, _ = written(results, tmp_path)
 
     assert (render.NODE_DISK in page) == (group == "sizing")
@@ -146,6 +153,24 @@ def test_the_sizes_of_events_have_one_table_and_one_chart(tmp_path):
     assert lines == [("theirs", ""), ("ours", "167,322"), ("theirs", "564,322"), ("ours", "334,92 449,207")]
 
 
+def test_the_long_import_has_a_chart_over_time_with_redis_in_each_panel(tmp_path: Path) -> None:
+    results = run_of(
+        long_run(render.SHARED, 30_000, rates=(50_000, 10_000)),
+        long_run(render.SHARED, 25_000, "Redis Streams", (25_000, 25_000)),
+        long_run(render.SHARED, 40_000, "SQLite file", (40_000, 40_000)),
+    )
+    page, readme = written(results, tmp_path)
+
+    assert "| an import of 60 seconds | SQLite file | 1 node | Redis Streams |" in page
+    assert "| the same in the slowest 30 seconds | 40,000 | 10,000 | 25,000 |" in page
+    assert "| 40,000 | 30,000 |\n" in readme and "25,000" not in readme
+    (file,) = re.findall(r"!\[.+\]\((.+)\)", page)
+    chart = ElementTree.parse(tmp_path / "docs" / file).getroot()
+    assert {"Redis Streams", "0", "50k", "60"} <= {text.text for text in chart.iter(f"{SVG}text")}
+    lines = [line.get("points") for line in chart.iter(f"{SVG}polyline")]
+    assert lines == ["110,207 224,207", "110,138 224,138", "392,207 506,207", "392,92 506,276"]
+
+
 def test_an_older_commit_changes_nothing(tmp_path):
     loop = program(LOOP, Cost(200, 1.0), [100])
     assert written(run_of(loop, row("older", LOOP, "60f7fc7", [200], [900])), tmp_path) == written(
@@ -192,8 +217,12 @@ def test_the_readme_has_the_gains_on_one_node_without_their_intervals(tmp_path):
         row("programs", LOOP, "pure-Python transport", [100, 260, 400], [200, 200]) | {"extra": NO_COSTS},
         program(render.SHARED, Cost(61_234, 1.0), [200]),
         program(render.SHARED, Cost(9000, 1.0), [100], "3 nodes"),
+        long_run(render.SHARED, 30_000, rates=(30_000,)),
     )
     page, readme = written(results, tmp_path)
     assert "on one node 1.3 times as fast" in readme and "and 310 times as fast with shared commits" in readme
-    assert "| `publish_many`, with shared commits | 61,200 | 9,000 |" in readme
+    assert "Both ratios are from short rounds" in readme
+    assert "| `publish_many`, with shared commits, for 60 seconds | 30,000 |  |" in readme
+    assert f"| {render.SHARED} | 60 seconds | 30,000 |  |" in page
+    assert f"| {render.SHARED} | short rounds | (306x) | (90x) |" in page and "61,200" not in page + readme
     assert "| 260 (1.3x [" in page and " to " not in readme.partition("|")[2]
