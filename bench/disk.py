@@ -1,6 +1,7 @@
 """Show where the folder of an rqlite node stops growing: `python -m bench.disk --batch 100 -- -raft-snap 1024`.
 
 Messages of 1,000 bytes pass through a backlog of 5 MB at a steady rate. The flags after `--` go to rqlited.
+The client does not cut the log, so only these flags limit it. `steady.py` runs with default options.
 The page of all measurements takes its table from pages/disk.md.
 """
 
@@ -37,7 +38,7 @@ def main(megabytes: int, rate: float, batch: int, flags: list[str]) -> None:
     """Print the largest size of each part so far, after each tenth of the traffic."""
     messages = [(f"customer-{number}", secrets.token_hex(MESSAGE_BYTES // 2)) for number in range(batch)]
     rounds = megabytes * 1_000_000 // (batch * MESSAGE_BYTES * LINES)
-    with Cluster(1, args=flags) as cluster, rqfast.connect(cluster.url, timeout=60) as queue:
+    with Cluster(1, args=flags) as cluster, rqfast.connect(cluster.url, timeout=60, trim_log=False) as queue:
         queue.publish_many(messages * (BACKLOG // batch))
         leases = queue.claim_many(limit=batch, visibility=600)
         peaks: Counter[str] = Counter()
