@@ -1,4 +1,10 @@
-"""The flags of rqlite that docs/reference/storage.md recommends for the disk are safe for a queue."""
+"""What the manual recommends for the disk of a node is safe for a queue: the flags, and the repair of a slow node."""
+
+import json
+import os
+import shlex
+import shutil
+import subprocess
 
 import pytest
 
@@ -40,3 +46,85 @@ def test_a_short_log_and_vacuum_keep_the_nodes_equal() -> None:
         assert "database vacuumed" in cluster.leader().log.read_text()
         assert cluster.query(ROWIDS) == groups
         assert call("verify", cluster.url).ok
+
+
+def bloat(cluster):
+    """Leave the log of each node with many free pages, as an import with 0.4.0 does."""
+    with rqfast.connect(cluster.url, timeout=60, trim_log=False) as queue:
+        queue.publish_many((f"customer-{number % 7}", number) for number in range(100))
+        for _ in range(27):
+            queue.publish_many(("import", "x" * 100_000) for _ in range(100))
+            queue.purge("import")
+        cluster.wait_applied()
+        assert verify(cluster)["warnings"] == []
+        queue.publish("customer-0", 100)
+    cluster.wait_applied()
+    for node in cluster.nodes:
+        assert node.request("POST", "/snapshot?trailing_logs=1")[0] == 200
+
+
+def verify(cluster):
+    ran = call("verify", cluster.url, "--json")
+    assert ran.ok
+    return json.loads(ran.out)
+
+
+def move_folder_away(node):
+    node.terminate()
+    (node.folder / "data").rename(node.folder / "old")
+
+
+def check_repaired(cluster, node):
+    assert node.raft()["log_size"] < 50_000_000
+    with rqfast.connect(cluster.url, timeout=60) as queue:
+        assert [message.event for message in queue.peek("customer-0", limit=100)] == [*range(0, 100, 7), 100]
+        assert queue.stats().messages == 101
+
+
+# A node's own snapshot would leave nothing new for that of the test.
+FLAGS = ["-raft-snap-int", "1h", "-raft-leader-lease-timeout", "1s"]
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+@pytest.mark.skipif(not shutil.which("curl"), reason="the manual uses curl")
+def test_a_slow_single_node_is_repaired(tmp_path, monkeypatch):
+    def run(title):
+        [block] = [block for block in blocks("docs/operating/troubleshooting.md") if block.title == title]
+        for line in block.text.replace("http://localhost:4001", cluster.url).splitlines():
+            program, *arguments = shlex.split(line.removeprefix("$ "))
+            if program == "rqfast":
+                assert call(*arguments).ok
+            else:
+                subprocess.run([program, *arguments], env=os.environ | {"no_proxy": "*"}, check=True, timeout=60)
+
+    monkeypatch.chdir(tmp_path)
+    with Cluster(1, args=FLAGS) as cluster:
+        bloat(cluster)
+        ran = call("verify", cluster.url)
+        assert ran.ok and "Warning: node 1 is slow" in ran.out and "/boot" in ran.out
+        [node] = cluster.nodes
+        run("back up a slow node")
+        move_folder_away(node)
+        node.restart()
+        run("load it into the new node")
+        node.kill()
+        node.restart()
+        assert verify(cluster)["warnings"] == []
+        check_repaired(cluster, node)
+
+
+@pytest.mark.slow
+@pytest.mark.cluster("three nodes")
+def test_slow_nodes_of_a_cluster_are_repaired():
+    with Cluster(3, args=FLAGS) as cluster:
+        bloat(cluster)
+        for left, node in zip((3, 2, 1), [*cluster.followers(), cluster.leader()], strict=True):
+            warnings = verify(cluster)["warnings"]
+            assert len(warnings) == left and all("-join" in warning for warning in warnings)
+            move_folder_away(node)
+            node.args += ["-join", f"127.0.0.1:{cluster.leader().raft_port}"]
+            node.restart()
+            cluster.wait_applied()
+            check_repaired(cluster, node)
+        assert verify(cluster)["warnings"] == []

@@ -80,6 +80,8 @@ def _show(report: Report) -> None:
         print_text(ADVICE)
     for unchecked in report.untold:
         print_text(f"Not checked: {unchecked}")
+    for warning in report.warnings:
+        print_text(f"Warning: {warning}.")
     print_text(conclusion(report))
 
 

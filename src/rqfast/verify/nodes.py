@@ -13,6 +13,7 @@ from ..backends.rqlite.http.client import RqliteClient
 from ..backends.rqlite.http.connector import wait_for_address
 from ..backends.rqlite.http.identity import FOREIGN
 from ..backends.rqlite.http.replies import describe_error
+from ..backends.rqlite.log_size import NodeLog
 from ..errors import ConfigError, Unavailable
 from .report import NodeState
 
@@ -46,6 +47,8 @@ class Nodes:
         self._timeout = timeout
         self._lookup_timeout = lookup_timeout
         self.states: list[NodeState] = []
+        # The last report of each node about its log, by id.
+        self.logs: dict[str, NodeLog] = {}
 
     @property
     def readable(self) -> list[str]:
@@ -146,6 +149,8 @@ class Nodes:
         state.node = state.node or str(found.get("node_id"))
         if str(found.get("node_id")) != state.node:
             state.error = f"{state.address}: node {found.get('node_id')} answers at this address"
+        elif log := NodeLog.parse(found):
+            self.logs[state.node] = log
 
     async def _seeds(self) -> dict[str, str]:
         """Return the addresses in the URL by node id. Those that the nodes report may be unreachable from here."""

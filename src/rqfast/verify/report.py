@@ -90,6 +90,7 @@ class Report:
         index: The log index at which the nodes were compared. None if they were not.
         tables: The compared tables.
         untold: What could not be checked, and why.
+        warnings: What makes the database slow, and the remedy. It does not change the exit code.
     """
 
     queues: list[str] = field(default_factory=list)
@@ -100,6 +101,7 @@ class Report:
     index: int | None = None
     tables: list[TableState] = field(default_factory=list)
     untold: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list, kw_only=True)
 
     @property
     def status(self) -> int:

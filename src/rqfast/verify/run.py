@@ -10,6 +10,7 @@ from typing import Any
 import orjson
 
 from ..arguments.database_url import DatabaseUrl
+from ..backends.rqlite.log_size import MAX_FREE, MB, NodeLog
 from ..errors import SchemaError
 from ..maintenance.schema_admin import AdminConnection, warn_of_harel, with_admin_connection
 from ..sql import Statements, migrations
@@ -68,6 +69,7 @@ async def verify(
         if database.rqlite is not None:
             nodes = Nodes(database.rqlite, lookup_timeout=wait)
             await _Comparison(nodes, versions, report).run(wait)
+            report.warnings = [_slow_log(log) for _, log in sorted(nodes.logs.items()) if log.free > MAX_FREE]
         return report
 
     async def check_reachable(database: AdminConnection) -> None:
@@ -76,6 +78,20 @@ async def verify(
 
     await with_admin_connection(where, check_reachable, max(1.0, wait))
     return await with_admin_connection(where, check, TIMEOUT)
+
+
+def _slow_log(log: NodeLog) -> str:
+    if len(log.members) > 1:
+        remedy = "Stop the node, move its data folder away, and start it with -join. Repair one node at a time"
+    else:
+        remedy = (
+            "Stop all programs, run `rqfast backup`, start the node with an empty data folder, and send the backup to "
+            "its /boot"
+        )
+    return (
+        f"node {log.node} is slow, because its Raft log (raft.db) has {log.free // MB:,} MB of free pages, and each "
+        f'commit writes their list. {remedy}. The steps are under "A node is slow" in the manual'
+    )
 
 
 async def _check_file(database: AdminConnection, report: Report) -> None:
