@@ -225,23 +225,22 @@ def test_a_refused_call_leaves_nothing_behind(tmp_path, rows, resume, error):
         assert objects_after(2000) < before + 2000
 
 
-def test_the_ids_of_an_endless_source_take_no_memory_until_they_are_read(tmp_path):
+def test_the_ids_of_stored_rows_take_no_memory_until_they_are_read(tmp_path):
     def live():
         gc.collect()
         return tracemalloc.get_traced_memory()[0]
 
-    def rows():
-        yield from (("meter", n) for n in range(count))
-        raise EOFError
-
     count = 100_000
+    rows = [("meter", n) for n in range(count)]
+    broken = [*rows, ("meter", b"{")]
     with rqfast.connect(tmp_path / "queue.db") as queue:
-        queue.publish_many(("meter", n) for n in range(count))
         tracemalloc.start()
         try:
+            # This fills the caches.
+            queue.publish_many(rows)
             before = live()
             with pytest.raises(rqfast.PublishIncomplete) as caught:
-                queue.publish_many(rows())
+                queue.publish_many(broken)
             assert live() - before < 4 * count
         finally:
             tracemalloc.stop()
