@@ -151,6 +151,18 @@ def test_many_programs_at_once_cause_one_cut(node):
     assert snapshots(node) <= 2
 
 
+def test_a_huge_log_is_cut_only_if_it_still_grows(node):
+    with connect(node.url, trim_log=False) as queue:
+        send(queue, 310)
+    for _ in range(2):
+        with connect(node.url) as queue:
+            send(queue, 10)
+        assert snapshots(node) == 0
+    with connect(node.url) as queue:
+        send(queue, 70)
+        wait_for_cut(node)
+
+
 def test_tasks_and_background_calls_count(node):
     async def main():
         async with rqfast.connect_async(node.url, timeout=60) as queue:

@@ -145,7 +145,7 @@ def check_returning(text: str) -> None:
 def test_rows_of_a_read_are_never_asked_of_a_write(queue: str | None) -> None:
     """/db/execute returns no rows for a SELECT. Writes use RETURNING, and a SELECT can read the rows again."""
     statements = Statements(queue)
-    everything = statements.queue | statements.operate
+    everything = statements.queue | statements.operate | statements.opening
     assert set(everything) >= RETURNING - {"table_outcome"}
     reads = {name for name in STATEMENTS if everything[name].startswith("SELECT ")}
     assert reads == {

@@ -142,11 +142,13 @@ SELECT lane, n FROM {lane} WHERE lane IN (SELECT value FROM json_each(:lanes))
 SELECT min(queue) FROM rqfast_schema WHERE version=:version
 
 -- name: trim_turn
--- parameters: snapshot, log_size, growth, now
--- Give one client the turn to cut the log. The next turn comes after a snapshot, or when the log has grown further.
-INSERT INTO {lane}(lane,n,at,base) VALUES('trim-log',:snapshot,max(:now,{t}),:log_size)
-ON CONFLICT(lane) DO UPDATE SET n=:snapshot,at=excluded.at,base=:log_size WHERE n<>:snapshot OR base+:growth<=:log_size
-RETURNING n
+-- parameters: snapshot, size, must_grow, growth, now
+-- Give one client the turn to cut the log, and return 1 to it. The next turn comes after a snapshot, or when the size
+-- has grown further. With :must_grow only growth counts, so the first call just notes the size.
+INSERT INTO {lane}(lane,n,at,base,done) VALUES('trim-log',:snapshot,max(:now,{t}),:size,1-:must_grow)
+ON CONFLICT(lane) DO UPDATE SET n=:snapshot,at=excluded.at,base=:size,done=1
+WHERE (n<>:snapshot AND :must_grow=0) OR base+:growth<=:size
+RETURNING done
 
 -- name: identity_table
 -- One row for all queues. It tells this database from that of a stray node (backends/rqlite/http/identity.py).

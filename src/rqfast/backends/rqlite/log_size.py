@@ -19,6 +19,9 @@ SMALL_REQUEST = 6000
 FIRST_LOOK, NEXT_LOOK = 8 * MB, 4 * MB
 # A cut that has not helped is tried again after this much traffic. Each snapshot makes writes wait.
 RETRY = 50 * MB
+# A larger log is cut only if its file still grows. Under a steady load, the node's own limit may hold it with few free
+# pages, and a cut would make the node slower.
+HUGE_LOG = 300 * MB
 # With more free bytes than this, the file slows down each commit. Cuts alone never free as many.
 MAX_FREE = 250 * MB
 
@@ -79,6 +82,12 @@ class NodeLog:
     def needs_cut(self) -> bool:
         """Whether the log is too large. A snapshot next to a backup would fail, or make the backup fail."""
         return self.used > MAX_LOG and not self.is_busy
+
+    @property
+    def turn(self) -> tuple[int, int, int, int]:
+        """The parameters of the statement `trim_turn` that decide whether a client may cut this log."""
+        must_grow = self.used > HUGE_LOG
+        return self.snapshot, self.used + self.free if must_grow else self.used, int(must_grow), RETRY
 
 
 class Traffic:

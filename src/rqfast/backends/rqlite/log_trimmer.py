@@ -18,7 +18,7 @@ from .http.client import EXECUTE, READ_WEAK, RqliteClient, deadline_in
 from .http.cluster import parse_nodes
 from .http.identity import STORE
 from .http.replies import HttpReply
-from .log_size import MAX_LOG, RETRY, NodeLog, Traffic, entries_to_keep
+from .log_size import MAX_LOG, NodeLog, Traffic, entries_to_keep
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -102,9 +102,9 @@ class LogTrimmer:
             READ_WEAK, [read], lambda rows: rows[0][0][0], names=[name], deadline=deadline_in(STATUS_TIMEOUT)
         )
         name = "trim_turn"
-        write = [Statements(queue or None).opening[name], first.snapshot, first.used, RETRY, self._now()]
+        write = [Statements(queue or None).opening[name], *first.turn, self._now()]
         return await client.send_until_answered(
-            EXECUTE, [write], lambda rows: bool(rows[0]), names=[name], deadline=deadline_in(STATUS_TIMEOUT)
+            EXECUTE, [write], lambda rows: rows[0] == [[1]], names=[name], deadline=deadline_in(STATUS_TIMEOUT)
         )
 
     async def _read_logs(self, node: str, first: NodeLog) -> dict[str, NodeLog]:
