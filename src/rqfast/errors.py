@@ -193,6 +193,9 @@ class QueueMissing(SchemaError):
     """The queue or its file does not exist. Internal: callers catch it as `SchemaError`."""
 
 
+_MAX_LISTED = 5_000_000
+
+
 class _PackedSeqs(Protocol):
     def __len__(self) -> int: ...
     def to_array(self) -> array[int]: ...
@@ -210,18 +213,28 @@ class PublishIncomplete(RqfastError):
 
     def __init__(self, message: str, seqs: array[int] | _PackedSeqs, index: int, unknown: int) -> None:
         super().__init__(message)
-        self._seqs = seqs
+        if not hasattr(seqs, "to_array"):
+            self.seqs = seqs
+        elif len(seqs) <= _MAX_LISTED:
+            self.seqs = seqs.to_array()
+        else:
+            self._packed = seqs
         self.index = index
         self.unknown = unknown
 
     @cached_property
     def seqs(self) -> array[int]:
-        """The ids. After days of an endless source they need gigabytes, so they are listed only on request."""
-        return self._seqs.to_array() if hasattr(self._seqs, "to_array") else self._seqs
+        """The ids. After days of an endless source they need gigabytes, so that many are listed only on request."""
+        return self._packed.to_array()
+
+    @property
+    def _count(self) -> int:
+        return len(getattr(self, "_packed", None) or self.seqs)
 
     def __reduce__(self) -> tuple[Any, ...]:
         unpickle, (kind, args, state) = super().__reduce__()
-        return unpickle, (kind, args, state | {"seqs": self.seqs, "_seqs": self.seqs})
+        state.pop("_packed", None)
+        return unpickle, (kind, args, state | {"seqs": self.seqs})
 
 
 class Closed(RqfastError):

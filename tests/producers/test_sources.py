@@ -10,6 +10,7 @@ import sqlite3
 import threading
 import time
 import tracemalloc
+from array import array
 from contextlib import closing
 
 import pytest
@@ -225,24 +226,44 @@ def test_a_refused_call_leaves_nothing_behind(tmp_path, rows, resume, error):
         assert objects_after(2000) < before + 2000
 
 
-def test_the_ids_of_stored_rows_take_no_memory_until_they_are_read(tmp_path):
-    def live():
+def test_the_ids_of_stored_rows_take_no_memory(tmp_path):
+    def note(stored):
         gc.collect()
-        return tracemalloc.get_traced_memory()[0]
+        marks.append((stored, tracemalloc.get_traced_memory()[0]))
 
-    count = 100_000
-    rows = [("meter", n) for n in range(count)]
-    broken = [*rows, ("meter", b"{")]
-    with rqfast.connect(tmp_path / "queue.db") as queue:
+    marks, rows = [], [("meter", n) for n in range(100_000)]
+    with rqfast.connect(tmp_path / "queue.db", max_batch=1000) as queue:
         tracemalloc.start()
         try:
-            # This fills the caches.
-            queue.publish_many(rows)
-            before = live()
-            with pytest.raises(rqfast.PublishIncomplete) as caught:
-                queue.publish_many(broken)
-            assert live() - before < 4 * count
+            seqs = queue.publish_many(rows, progress=note)
         finally:
             tracemalloc.stop()
-    assert list(pickle.loads(pickle.dumps(caught.value)).seqs) == list(range(count + 1, 2 * count + 1))
-    assert list(caught.value.seqs) == list(range(count + 1, 2 * count + 1))
+    assert list(seqs) == list(range(1, 100_001))
+    # The first rows fill the caches.
+    (early, before), (late, after) = marks[len(marks) // 4], marks[-2]
+    assert late - early > 50_000
+    assert after - before < 4 * (late - early)
+
+
+def test_an_error_has_its_ids_as_a_plain_attribute(tmp_path):
+    with rqfast.connect(tmp_path / "queue.db") as queue, pytest.raises(rqfast.PublishIncomplete) as caught:
+        queue.publish_many([("g", 1), ("g", 2), ("g", b"{")])
+    assert vars(caught.value) == {"seqs": array("q", [1, 2]), "index": 2, "unknown": 0}
+
+
+def test_an_error_lists_the_ids_of_days_only_on_request():
+    class Packed:
+        reads = 0
+
+        def __len__(self):
+            return 10**9
+
+        def to_array(self):
+            self.reads += 1
+            return array("q", [7])
+
+    packed = Packed()
+    error = rqfast.PublishIncomplete("stopped", packed, 10**9, 0)
+    assert (str(error), error.index, packed.reads) == ("stopped", 10**9, 0)
+    assert pickle.loads(pickle.dumps(error)).seqs == error.seqs == array("q", [7])
+    assert packed.reads == 1

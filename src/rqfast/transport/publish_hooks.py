@@ -133,7 +133,7 @@ class PublishCall:
     def failed(self, error: BaseException) -> None:
         """End the call with an error. Some of its messages may have been published."""
         self._sending.error = error
-        self._sending.count = len(error._seqs) if isinstance(error, PublishIncomplete) else 0
+        self._sending.count = error._count if isinstance(error, PublishIncomplete) else 0
         self._end()
 
     def follow(self, future: F) -> F:
