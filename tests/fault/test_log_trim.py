@@ -3,6 +3,10 @@
 import asyncio
 import json
 import logging
+import signal
+import subprocess
+import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -151,9 +155,11 @@ def test_many_programs_at_once_cause_one_cut(node):
     assert snapshots(node) <= 2
 
 
-def test_a_huge_log_is_cut_only_if_it_still_grows(node):
+def test_a_huge_log_is_cut_only_if_it_still_grows(single, node):
     with connect(node.url, trim_log=False) as queue:
         send(queue, 310)
+    # A backup of a node with a larger log has such a row.
+    single.execute("INSERT INTO rqfast_lane(lane,n,at,base) SELECT 'trim-log',0,t,2e9 FROM rqfast_state")
     for _ in range(2):
         with connect(node.url) as queue:
             send(queue, 10)
@@ -265,3 +271,30 @@ def test_a_cut_that_fails_or_hangs_fails_no_call_and_no_close(proxy, caplog):
         queue.publish("g", 1)
     assert len(failing.hits) == 1
     assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
+
+
+CLOSING = """
+import sys, rqfast
+queue = rqfast.connect(sys.argv[1], discover=False, timeout=60)
+queue.publish_many(("g", "x" * 100_000) for _ in range(100))
+rqfast.backends.rqlite.log_trimmer.CLOSE_SECONDS = 60
+try:
+    print("closing", flush=True)
+    queue.close()
+except KeyboardInterrupt:
+    print("interrupted")
+"""
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="it sends SIGINT")
+def test_ctrl_c_while_close_waits_for_a_cut_leaves_nothing_open(proxy):
+    look = proxy.stall(lambda exchange: exchange.path.startswith("/status"), delivered=False)
+    command = [sys.executable, "-X", "dev", "-c", CLOSING, proxy.url]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as program:
+        assert program.stdout.readline() == "closing\n"
+        look.wait()
+        time.sleep(0.5)
+        program.send_signal(signal.SIGINT)
+        out, errors = program.communicate(timeout=60)
+    assert out == "interrupted\n"
+    assert "nclosed" not in errors and "Traceback" not in errors

@@ -144,10 +144,11 @@ SELECT min(queue) FROM rqfast_schema WHERE version=:version
 -- name: trim_turn
 -- parameters: snapshot, size, must_grow, growth, now
 -- Give one client the turn to cut the log, and return 1 to it. The next turn comes after a snapshot, or when the size
--- has grown further. With :must_grow only growth counts, so the first call just notes the size.
+-- has grown further. With :must_grow only growth counts, so the first call just notes the size. So does a call with a
+-- much smaller size, because the row then came from another node.
 INSERT INTO {lane}(lane,n,at,base,done) VALUES('trim-log',:snapshot,max(:now,{t}),:size,1-:must_grow)
-ON CONFLICT(lane) DO UPDATE SET n=:snapshot,at=excluded.at,base=:size,done=1
-WHERE (n<>:snapshot AND :must_grow=0) OR base+:growth<=:size
+ON CONFLICT(lane) DO UPDATE SET n=:snapshot,at=excluded.at,base=:size,done=(:must_grow=0 OR base<:size)
+WHERE (n<>:snapshot AND :must_grow=0) OR abs(base-:size)>=:growth
 RETURNING done
 
 -- name: identity_table

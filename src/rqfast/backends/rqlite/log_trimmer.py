@@ -25,8 +25,10 @@ log: logging.Logger = logging.getLogger("rqfast")
 NODES = "/nodes?ver=2&nonvoters&timeout=1s"
 # The seconds for a report of a node, which waits for the write that it is applying, and for a whole cut.
 STATUS_TIMEOUT, CUT_TIMEOUT = 10.0, 120.0
-# Closing waits for a cut for this many seconds and round trips. A snapshot that has begun needs no client.
+# Closing waits for a cut for at most this many seconds and round trips.
 CLOSE_SECONDS, CLOSE_TRIPS = 1.0, 10
+# A snapshot that has begun needs no client. So closing waits only until its request has arrived, or is refused.
+SEND_SECONDS, SEND_TRIPS = 0.1, 3
 _NETWORK_ERRORS = (aiohttp.ClientError, TimeoutError, OSError)
 # These statuses will not change by themselves. rqlite sends the first, and proxies the others.
 _REFUSALS = (401, 403, 404, 405)
@@ -48,6 +50,7 @@ class LogTrimmer:
         self.is_held: bool = False
         self._task: asyncio.Task[None] | None = None
         self.traffic = Traffic()
+        self._is_cutting = asyncio.Event()
         client.on_write = self._on_write
 
     def _on_write(self, size: int) -> None:
@@ -65,10 +68,14 @@ class LogTrimmer:
         self._look_if_due()
         task, self._task, self._is_on = self._task, None, False
         if task is not None and not task.done() and task.get_loop() is asyncio.get_running_loop():
+            trip, cutting = min(trip, CLOSE_SECONDS / 2), asyncio.create_task(self._is_cutting.wait())
             try:
-                await asyncio.wait([task], timeout=CLOSE_SECONDS + CLOSE_TRIPS * min(trip, CLOSE_SECONDS / 2))
+                seconds = CLOSE_SECONDS + CLOSE_TRIPS * trip
+                await asyncio.wait([task, cutting], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+                if cutting.done():
+                    await asyncio.wait([task], timeout=SEND_SECONDS + SEND_TRIPS * trip)
             finally:
-                await cancel_tasks(task)
+                await cancel_tasks(task, cutting)
 
     async def _run(self, node: str, request_size: int) -> None:
         try:
@@ -92,7 +99,11 @@ class LogTrimmer:
             log.debug("the logs of the nodes were not cut, because a node is down, busy or behind")
             return
         log.debug("asked the nodes to cut their logs to %d entries", keep)
-        await asyncio.gather(*(self._cut(address, keep) for address in logs))
+        self._is_cutting.set()
+        try:
+            await asyncio.gather(*(self._cut(address, keep) for address in logs))
+        finally:
+            self._is_cutting.clear()
 
     async def _take_turn(self, first: NodeLog) -> bool:
         """Return whether this client may cut the logs. All others see the same large log until the cut has ended."""

@@ -15,7 +15,7 @@ from ..._core import BlockingResult
 from ...errors import Closed
 from .greenlets import own_loop
 
-STOP_TIMEOUT = 5.0
+STOP_TIMEOUT, TIDY_TIMEOUT = 5.0, 0.2
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -48,6 +48,7 @@ class LoopThread:
 
     def __init__(self) -> None:
         self._started = new_slot()
+        self._cancelled: weakref.ref[asyncio.Task[Any]] | None = None
         self._thread = threading.Thread(target=self._run, name="rqfast-loop", daemon=True)
         self._thread.start()
         self.loop: asyncio.AbstractEventLoop = self.wait(self._started)
@@ -105,6 +106,7 @@ class LoopThread:
         def cancel() -> None:
             for task in tasks:
                 task.cancel()
+                self._cancelled = weakref.ref(task)
 
         try:
             if not self.call_soon(start):
@@ -134,6 +136,14 @@ class LoopThread:
         self.call_soon(lambda: asyncio.ensure_future(work()).add_done_callback(stop))
 
     def stop(self) -> None:
-        """End the loop and its thread."""
-        self.call_soon(self.loop.stop)
+        """End the loop and its thread. Work that an interrupt has cancelled gets a moment to close its connections."""
+        self.call_soon(self._stop_when_tidy)
         self._thread.join(STOP_TIMEOUT)
+
+    def _stop_when_tidy(self) -> None:
+        task = None if self._cancelled is None else self._cancelled()
+        if task is None or task.done():
+            self.loop.stop()
+        else:
+            task.add_done_callback(lambda _: self.loop.stop())
+            self.loop.call_later(TIDY_TIMEOUT, self.loop.stop)
