@@ -15,7 +15,7 @@ import rqfast
 from tests.support.cluster import Cluster, wait_until
 from tests.support.command import call
 from tests.support.hub import HubInThread
-from tests.support.proxy import Proxy
+from tests.support.proxy import Proxy, contains
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -167,6 +167,22 @@ def test_a_huge_log_is_cut_only_if_it_still_grows(single, node):
     with connect(node.url) as queue:
         send(queue, 70)
         wait_for_cut(node)
+
+
+def test_a_cut_waits_for_a_snapshot_that_a_node_has_begun(node, proxy):
+    def is_busy_at_first(body):
+        if not turn.hits or len(busy) == 3:
+            return body
+        assert snapshots(node) == 0
+        busy.append(body)
+        return json.dumps(json.loads(body) | {"snapshot_cas": {"owner": "snapshot"}}).encode()
+
+    busy, turn = [], proxy.let_pass(contains("trim-log"))
+    proxy.rewrite(is_busy_at_first, lambda exchange: exchange.path.startswith("/status"), count=None)
+    with connect(proxy.url, discover=False) as queue:
+        wait_until("a turn", lambda: send(queue, 10) or turn.hits, 200)
+        wait_for_cut(node)
+    assert len(busy) == 3
 
 
 def test_tasks_and_background_calls_count(node):

@@ -25,6 +25,8 @@ log: logging.Logger = logging.getLogger("rqfast")
 NODES = "/nodes?ver=2&nonvoters&timeout=1s"
 # The seconds for a report of a node, which waits for the write that it is applying, and for a whole cut.
 STATUS_TIMEOUT, CUT_TIMEOUT = 10.0, 120.0
+# How long a cut waits for a busy node, and the pause between two reports, in seconds.
+BUSY_TIMEOUT, BUSY_PAUSE = 10.0, 0.2
 # Closing waits for a cut for at most this many seconds and round trips.
 CLOSE_SECONDS, CLOSE_TRIPS = 1.0, 10
 # A snapshot that has begun needs no client. So closing waits only until its request has arrived, or is refused.
@@ -94,6 +96,11 @@ class LogTrimmer:
             return
         self.traffic.on_turn()
         logs = await self._read_logs(node, first)
+        # Under load, one of several nodes is often in a snapshot of its own. That must not cost the whole turn.
+        until = deadline_in(BUSY_TIMEOUT)()
+        while any(one.is_busy for one in logs.values()) and asyncio.get_running_loop().time() < until:
+            await asyncio.sleep(BUSY_PAUSE)
+            logs = await self._find(first, list(logs))
         keep = entries_to_keep(first, list(logs.values()), request_size)
         if keep is None:
             log.debug("the logs of the nodes were not cut, because a node is down, busy or behind")
