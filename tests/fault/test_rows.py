@@ -93,8 +93,8 @@ def test_the_calls_are_one_request_each_and_make_every_statement_that_has_rows(
         empty(q)
     sent = {statement[0] for exchange in proxy.seen() for statement in json.loads(exchange.body)}
     everything = statements.queue | statements.operate
-    # tests/subscriptions/test_inbox_faults.py covers `table_outcome`.
-    wanted = RETURNING - {"lanes_claim_heads", "table_outcome"}
+    # tests/subscriptions/test_inbox_faults.py covers `table_outcome`, and test_log_trim.py covers `trim_turn`.
+    wanted = RETURNING - {"lanes_claim_heads", "table_outcome", "trim_turn"}
     assert {name for name in wanted if for_prefix(everything[name], json.dumps([GROUP])) in sent} == wanted
 
 
