@@ -135,7 +135,8 @@ def test_an_interrupt_at_any_line(tmp_path: Path, name: str) -> None:
 def test_an_interrupted_claim_returns_its_message_without_another_call(tmp_path):
     path = str(tmp_path / "queue.db")
     with rqfast.connect(path, synchronous="OFF") as queue, rqfast.connect(path) as other:
-        queue.publish_many((f"group {n}", n) for n in range(5000))
+        # A list, because a generator starts a timer. Its thread could run one of the claims, whose lines are counted.
+        queue.publish_many([(f"group {n}", n) for n in range(5000)])
 
         def lines_of_a_claim():
             return len(list(run_at_each_line(lambda: queue.claim("counted", 3600), bool)))
