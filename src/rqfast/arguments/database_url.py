@@ -110,11 +110,6 @@ def _is_file(path: str) -> bool:
     return os.path.isfile(Path(path))
 
 
-def default_discover() -> bool:
-    """Return False if RQFAST_DISCOVER turns discovery off. Raise ConfigError if it is neither on nor off."""
-    return is_on(DISCOVER_VARIABLE)
-
-
 def is_on(variable: str) -> bool:
     """Return False if an environment variable turns its option off. Raise ConfigError if it is neither on nor off."""
     value = os.environ.get(variable, "").strip(_BLANK).lower()

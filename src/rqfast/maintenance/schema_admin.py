@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import orjson
 
-from ..arguments.database_url import DatabaseUrl, default_discover, parse_nodes, sqlite_path
+from ..arguments.database_url import DISCOVER_VARIABLE, DatabaseUrl, is_on, parse_nodes, sqlite_path
 from ..backends.base import ReadFunction
 from ..backends.sqlite.connection import Connection
 from ..backends.sqlite.reserve import NO_LOAD, Reserve, Steps
@@ -200,7 +200,7 @@ async def _on_rqlite(url: str, timeout: float) -> AsyncIterator[AdminConnection]
 
     # `auth=` and `ssl=` of a transport do not reach this client. It has only the URL.
     nodes, auth = parse_nodes(url)
-    cluster = Cluster(nodes, default_discover())
+    cluster = Cluster(nodes, is_on(DISCOVER_VARIABLE))
     client = RqliteClient(cluster, auth=auth, ssl=None, lane_table=Statements(None).names["lane"])
     client.open()
 

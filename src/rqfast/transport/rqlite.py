@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic
 
 from ..arguments import validation
-from ..arguments.database_url import TRIM_LOG_VARIABLE, default_discover, is_on, parse_nodes
+from ..arguments.database_url import DISCOVER_VARIABLE, TRIM_LOG_VARIABLE, is_on, parse_nodes
 from ..arguments.options import TransportOptions, split_options
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..encoding.process_bound import ProcessBound
@@ -157,7 +157,7 @@ def make_backend(
 
     shared, own = split_options(options, RQLITE_OPTIONS, transport.__name__)
     if "discover" not in options:
-        own["discover"] = default_discover()
+        own["discover"] = is_on(DISCOVER_VARIABLE)
     nodes, auth = parse_nodes(url, own["auth"], own["ssl"], own["discover"])
     trim_log = own["trim_log"] if "trim_log" in options else is_on(TRIM_LOG_VARIABLE)
     if not isinstance(trim_log, bool):
