@@ -185,6 +185,21 @@ def test_a_cut_waits_for_a_snapshot_that_a_node_has_begun(node, proxy):
     assert len(busy) == 3
 
 
+@pytest.mark.parametrize("reply", ["lost", "without rows"])
+def test_a_client_that_does_not_learn_of_its_turn_leaves_the_cut_to_a_later_one(node, proxy, reply, caplog):
+    if reply == "lost":
+        turn = proxy.cut_after(contains("trim-log"))
+    else:
+        turn = proxy.rewrite(lambda body: b'{"results":[{"rows_affected":1}]}', contains("trim-log"))
+    with connect(proxy.url, discover=False) as queue:
+        wait_until("a turn", lambda: send(queue, 10) or turn.hits, 200)
+    assert snapshots(node) == 0
+    with connect(node.url) as queue:
+        send(queue, 70)
+        wait_for_cut(node)
+    assert warnings(caplog) == []
+
+
 def test_tasks_and_background_calls_count(node):
     async def main():
         async with rqfast.connect_async(node.url, timeout=60) as queue:

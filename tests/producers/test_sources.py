@@ -251,19 +251,15 @@ def test_an_error_has_its_ids_as_a_plain_attribute(tmp_path):
     assert vars(caught.value) == {"seqs": array("q", [1, 2]), "index": 2, "unknown": 0}
 
 
-def test_an_error_lists_the_ids_of_days_only_on_request():
-    class Packed:
-        reads = 0
-
-        def __len__(self):
-            return 10**9
-
-        def to_array(self):
-            self.reads += 1
-            return array("q", [7])
-
-    packed = Packed()
-    error = rqfast.PublishIncomplete("stopped", packed, 10**9, 0)
-    assert (str(error), error.index, packed.reads) == ("stopped", 10**9, 0)
-    assert pickle.loads(pickle.dumps(error)).seqs == error.seqs == array("q", [7])
-    assert packed.reads == 1
+@pytest.mark.slow
+def test_an_error_lists_millions_of_ids_only_on_request(tmp_path):
+    count = 5_000_001
+    rows = itertools.chain(itertools.repeat(("g", 1), count), [("g", b"{")])
+    with (
+        rqfast.connect(tmp_path / "queue.db", synchronous="OFF") as queue,
+        pytest.raises(rqfast.PublishIncomplete) as caught,
+    ):
+        queue.publish_many(rows)
+    error = caught.value
+    assert error.index == count and "seqs" not in vars(error)
+    assert pickle.loads(pickle.dumps(error)).seqs == error.seqs == array("q", range(1, count + 1))
