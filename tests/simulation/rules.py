@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect
 from collections import Counter, defaultdict
-from itertools import pairwise
+from itertools import pairwise, product, takewhile
 from math import inf
 
 from tests.simulation.scenarios import HOUR, RETRY_SECONDS
@@ -173,7 +173,7 @@ def a_message_fails_alone_and_with_all_its_attempts(world):
 
 @rule
 def a_good_message_fails_in_few_rounds(world):
-    """Two rounds may retry a batch whole. Then each process tries at least ten more of the failing groups in each."""
+    """Two rounds may retry a batch whole. Then each process tries at least two more of the failing groups in each."""
     failing = Counter(
         each[0].job.service for each in by_group(one for one in world.records.values() if not one.job.is_good)
     )
@@ -183,7 +183,7 @@ def a_good_message_fails_in_few_rounds(world):
             calls = [call for call in record.calls if call.began >= first_since]
             rounds = Counter({bisect(record.claims, call.began): call.result for call in calls}.values())
             processes = len({call.process for call in calls}) + len(world.outages)
-            if record.job.is_good and rounds["failed"] > 2 + processes * (1 + failing[record.job.service] // 10):
+            if record.job.is_good and rounds["failed"] > 2 + processes * (1 + failing[record.job.service] // 2):
                 yield rounds, record
             first_since = max(first_since, record.ended)
 
@@ -221,6 +221,48 @@ def a_message_needs_few_claims(world):
         most = 3 * service.options.get("run", 1) + service.options.get("prefetch", 0)
         if (claims := claims_per_delivery(world, service)) > most:
             yield service, claims
+
+
+def batch_rounds(world):
+    """Yield the rounds of each process for each service. A round has the calls for one claim of a batch."""
+    for process, service in product(world.processes, world.scenario.services):
+        rounds, latest = [], {}
+        for call in (one for one in world.calls if one.process is process and one.service is service):
+            claims = [(record, bisect(record.claims, call.began)) for record in call.attempts]
+            if claims[0] not in latest:
+                rounds.append([])
+                latest |= dict.fromkeys(claims, rounds[-1])
+            latest[claims[0]].append(call)
+        yield rounds
+
+
+def has_no_success(calls):
+    return all(call.result == "failed" for call in calls)
+
+
+def failed_alone(calls):
+    return sum(len(call.attempts) == 1 for call in calls)
+
+
+@rule
+def a_round_without_success_ends_soon(world):
+    for rounds in batch_rounds(world):
+        for calls in rounds:
+            first_failures = list(takewhile(lambda call: call.result == "failed", calls))
+            if len(calls[: len(first_failures) + 1]) > 20 or failed_alone(first_failures[: len(calls) - 1]) >= 5:
+                yield calls
+
+
+@rule
+def a_target_that_is_down_gets_three_calls_a_round(world):
+    for rounds in batch_rounds(world):
+        ended = [calls[-1].ended for calls in rounds if has_no_success(calls) and failed_alone(calls) >= 5]
+        successes = [call.ended for calls in rounds for call in calls if call.result != "failed"]
+        for calls in (one for one in rounds if has_no_success(one[:3])):
+            since = max([-inf, *(end for end in successes if end <= calls[0].ended)])
+            is_down = any(since < end < calls[0].began for end in ended)
+            if is_down and (len(calls) > 3 or failed_alone(calls[1:]) < len(calls[1:])):
+                yield calls
 
 
 def is_suspect(record, call):

@@ -63,6 +63,7 @@ class Job:
     crashes: float = 0
     errors: float = 0
     errors_from: float = 0.0
+    errors_until: float = inf
     waits: int = 0
     has_step: bool = False
     sleep: float = 0.0
@@ -207,6 +208,16 @@ def one_healthy_group():
     return Scenario([service], _groups(service, 100, 1, set(range(100)) - {70}))
 
 
+def target_is_down():
+    """Each call of two batch handlers fails for a minute, and `on_error` waits for the target."""
+    rows = Service("row/", {"batch": 100}, on_error="retry forever")
+    runs = Service("run/", {"batch": 100, "run": 100, "concurrency": 200}, on_error="retry forever")
+    jobs = _groups(rows, 100, 1, ()) + _groups(runs, 60, 5, ())
+    for job in jobs:
+        job.errors, job.errors_until = inf, 60
+    return Scenario([rows, runs], jobs)
+
+
 def late_crash():
     """An export kills its process after five minutes, while small messages keep coming."""
     service = Service("a/", capped(2))
@@ -315,6 +326,6 @@ NAMED = {
     for one in (
         late_crash, slow_neighbours, slow_neighbours_far_away, failures_after_a_kill, long_neighbour, polling_neighbour,
         last_chance_behind_a_video, last_chance_that_hangs, busy_far_away, slow_far_away, slow_nearby, slow_replies,
-        slow_with_stalls, quiet_queue, one_broken_group, one_moved_message, one_healthy_group,
+        slow_with_stalls, quiet_queue, one_broken_group, one_moved_message, one_healthy_group, target_is_down,
     )
 }  # fmt: skip

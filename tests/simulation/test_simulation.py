@@ -21,15 +21,17 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 SEEDS = sorted({*range(int(os.environ.get("RQFAST_SIMULATIONS", "16"))), 73, 92, 107, 261, 272})
 CURRENT = Path(rqfast.__file__).parents[1]
 
-# The rule that 0.2.0 or 0.3.0 breaks in each scenario, and for how many messages at least.
-KNOWN_FAULTS = {
-    "late_crash": ("c8c9c74", "a_message_causes_few_crashes", 1),
-    "slow_neighbours": ("c8c9c74", "no_ready_message_waits_next_to_a_free_slot", 300),
-    "failures_after_a_kill": ("c8c9c74", "a_message_fails_alone_and_with_all_its_attempts", 80),
-    "one_broken_group": ("aed4fd5", "a_good_message_fails_in_few_rounds", 8),
-    "one_moved_message": ("aed4fd5", "each_group_keeps_its_order", 8),
-    "one_healthy_group": ("aed4fd5", "a_good_message_fails_in_few_rounds", 1),
-}
+# The rules that a release breaks in each scenario, and how often at least.
+KNOWN_FAULTS = [
+    ("late_crash", "c8c9c74", "a_message_causes_few_crashes", 1),
+    ("slow_neighbours", "c8c9c74", "no_ready_message_waits_next_to_a_free_slot", 300),
+    ("failures_after_a_kill", "c8c9c74", "a_message_fails_alone_and_with_all_its_attempts", 80),
+    ("one_broken_group", "aed4fd5", "a_good_message_fails_in_few_rounds", 8),
+    ("one_moved_message", "aed4fd5", "each_group_keeps_its_order", 8),
+    ("one_healthy_group", "aed4fd5", "a_good_message_fails_in_few_rounds", 1),
+    ("target_is_down", "14fe935", "a_round_without_success_ends_soon", 20),
+    ("target_is_down", "14fe935", "a_target_that_is_down_gets_three_calls_a_round", 20),
+]
 
 
 def play(scenario, source=CURRENT):
@@ -37,7 +39,9 @@ def play(scenario, source=CURRENT):
     return json.loads(subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(source)}))
 
 
-@pytest.mark.parametrize("seed", [*SEEDS, "one_broken_group", "one_moved_message", "one_healthy_group"])
+@pytest.mark.parametrize(
+    "seed", [*SEEDS, "one_broken_group", "one_moved_message", "one_healthy_group", "target_is_down"]
+)
 def test_no_rule_is_broken(seed):
     result = play(seed)
     assert result["calls"] and not result["broken"], json.dumps(result, indent=2)
@@ -112,7 +116,6 @@ def test_a_seed_repeats_exactly(seed):
     assert play(seed) == play(seed)
 
 
-@pytest.mark.parametrize("name", KNOWN_FAULTS)
-def test_it_finds_the_faults_of_a_release(name):
-    commit, rule, least = KNOWN_FAULTS[name]
+@pytest.mark.parametrize(("name", "commit", "rule", "least"), KNOWN_FAULTS)
+def test_it_finds_the_faults_of_a_release(name, commit, rule, least):
     assert play(name, source_of(commit))["broken"][rule]["count"] >= least

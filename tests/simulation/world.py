@@ -282,7 +282,7 @@ class World:
             if record.waits < record.job.waits:
                 record.waits, call.result = record.waits + 1, "waits"
                 return Retry(RETRY_SECONDS, count=False)
-            if record.errors < record.job.errors and call.ended >= record.job.errors_from:
+            if record.errors < record.job.errors and record.job.errors_from <= call.ended < record.job.errors_until:
                 record.errors, call.result = record.errors + 1, "failed"
                 raise Failure
         call.result = "done"

@@ -17,8 +17,8 @@ from tests.support.place import run, until
 each_form = pytest.mark.parametrize("depth", [None, 500], ids=["batch", "batch and run"])
 RETRIES = [None, Retry(60), Retry(60, count=False), RetryAfter(60), RetryAfter(60, count=False)]
 each_outcome = pytest.mark.parametrize("outcome", [*RETRIES, Dead("no"), Drop(), Ack()], ids=str)
-# What the manual promises for one round of a batch, and what it takes without `on_error`.
-MAX_CALLS, USUAL_CALLS = 25, 20
+# What the manual promises for the first round of an outage, and for each later one.
+MAX_CALLS, MAX_ALONE, LATER_CALLS = 20, 5, 3
 
 
 class Target:
@@ -163,7 +163,7 @@ def test_a_healthy_group_among_failing_ones_is_served(depth, outcome, healthy):
     target = Target(bad=set(range(60)) - {healthy})
     with kit(target, batch=60, run=depth, backoff=60, on_error=lambda *_: outcome) as test:
         publish(test, 60, 60)
-        test.advance(6 * 60)
+        test.advance(30 * 60)  # Two groups are tried in each round.
         assert target.stored == [healthy]
 
 
@@ -174,13 +174,56 @@ def test_no_outcome_of_on_error_makes_many_calls_in_an_outage(depth, groups, out
     with kit(target, batch=100, run=depth, backoff=60, on_error=lambda *_: outcome, **capped(8)) as test:
         publish(test, 100, groups)
         assert len(target.calls[0]) == 100 and len(target.take_sizes()) <= MAX_CALLS
-        for _ in range(3):
+        # What was behind a moved message comes again at once, as a batch of its own.
+        later = LATER_CALLS + (groups > 1 and isinstance(outcome, RetryAfter))
+        # Without runs, the third round can be the first one that is split.
+        for most in (later, later if depth else MAX_CALLS, later, later):
             test.advance(61)
-            assert 0 < len(target.take_sizes()) <= MAX_CALLS
+            assert 0 < len(target.take_sizes()) <= most
         target.is_down = False
         test.advance(61)
         assert test.counts.handled == 100 and len(target.calls) <= 4
         assert len(target.stored) == 100 or outcome not in RETRIES
+
+
+@each_form
+@pytest.mark.parametrize(("outcome", "attempts"), [(Dead("no"), 9), (None, 3)], ids=["on_error", "last attempt"])
+def test_an_outage_makes_few_dead_letters(depth, outcome, attempts):
+    target = Target(is_down=True)
+    with kit(target, batch=100, run=depth, backoff=60, on_error=lambda *_: outcome, **capped(attempts)) as test:
+        publish(test, 100, 100)
+        test.advance(4 * 60 + 1)
+        target.is_down = False
+        test.advance(61)
+        assert test.counts.acked == 100 - test.counts.dead >= 100 - MAX_ALONE - 4 * 2
+
+
+@pytest.mark.parametrize(("count", "groups", "later"), [(100, 100, [1, 1]), (100, 1, [1]), (4, 4, [1, 1])])
+def test_only_a_success_ends_the_short_rounds(count, groups, later):
+    target = Target()
+    with kit(target, batch=100, run=100, on_error=lambda *_: Retry(60, count=False)) as test:
+        for _ in range(2):
+            target.is_down, target.calls = True, []
+            publish(test, count, groups)
+            sizes = target.take_sizes()
+            assert len(sizes) > LATER_CALLS and sizes.count(1) == min(groups, MAX_ALONE)
+            test.advance(3 * 60 + 1)
+            assert target.take_sizes() == [count, *later] * 3
+            target.is_down = False
+            test.advance(61)
+            assert target.take_sizes() == [count]
+
+
+def test_bad_messages_do_not_hold_up_good_ones_that_come_later():
+    target = Target(bad=range(-10, 0))
+    with kit(target, batch=100, run=100, on_error=lambda *_: Retry(60, count=False)) as test:
+        test.transport.publish_many((f"bad{n}", n) for n in target.bad)
+        test.advance(10 * 60 + 1)
+        test.transport.pause()
+        test.advance(61)
+        target.calls = []
+        publish(test, 50, 50)
+        assert len(target.calls[0]) == 60 and sorted(target.stored) == list(range(50))
 
 
 def test_random_delays_of_on_error_do_not_scatter_a_batch():
@@ -189,7 +232,7 @@ def test_random_delays_of_on_error_do_not_scatter_a_batch():
         publish(test, 100, 100)
         target.is_down, target.calls = False, []
         test.advance(61)
-        assert max(target.take_sizes()) >= 100 - MAX_CALLS
+        assert max(target.take_sizes()) >= 100 - MAX_ALONE
 
 
 @pytest.mark.parametrize("attempts", [1, 5])
@@ -225,9 +268,7 @@ def test_a_target_that_is_down_gets_few_calls_and_then_a_full_batch(embedded_pla
         await fill(place, 500, 500)
         async with place.connect() as queue:
             for _ in range(4):
-                assert (await burst(place, target, **options)).retried == 500 and len(
-                    target.take_sizes()
-                ) <= USUAL_CALLS
+                assert (await burst(place, target, **options)).retried == 500 and len(target.take_sizes()) <= MAX_CALLS
                 assert len({one.until for one in await queue.groups(limit=500)}) == 1
                 await queue.release([f"g{n}" for n in range(500)])
         target.is_down = False
@@ -245,9 +286,7 @@ def test_a_database_that_refuses_everything_gets_few_calls(embedded_place):
         return insert(table, [-1])
 
     run(fill(embedded_place, 500, 500))
-    assert (
-        run(burst(embedded_place, store, batch=500, run=500, backoff=600)).retried == 500 and len(sizes) <= USUAL_CALLS
-    )
+    assert run(burst(embedded_place, store, batch=500, run=500, backoff=600)).retried == 500 and len(sizes) <= MAX_CALLS
 
 
 @each_form

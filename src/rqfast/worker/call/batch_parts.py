@@ -11,10 +11,12 @@ from ..delivery import Delivery, State
 from ..settle.failures import MAX_REMEMBERED
 
 # After this many failed calls in a row, halving stops. Calls for single messages, or probes, look for one that works.
-PROBE_AFTER = 10
-# After this many, the target counts as down. The manual promises 25, because messages that come again at once (after a
-# refused commit, or behind a `RetryAfter`) need a few more calls.
-DOWN_AFTER = 20
+# After the second number, the round ends.
+PROBE_AFTER, MAX_FAILURES = 10, 20
+# The same for the messages that have failed alone, in a round without any success.
+PROBE_AFTER_ALONE, MAX_ALONE = 2, 5
+# The calls of a round while the target is down: the whole batch and two probes. More could use up a rate limit.
+CALLS_WHILE_DOWN = 3
 
 
 def run_of(delivery: Delivery) -> Hashable:
@@ -36,14 +38,16 @@ class FailedGroups:
     A round has too few calls to try each group of a large batch. This lets the next round continue with the others.
 
     Attributes:
-        spent: the failed calls of a round so far, by the seq of the message behind a `RetryAfter`. That message
-            comes again at once, so its next batch continues the count.
+        spent: the failed calls of a round so far, and those of them with one message. The key is the seq of the
+            message behind a `RetryAfter`. That message comes again at once, so its next batch continues the count.
+        is_down: a round has found no message that works, and no call has succeeded since.
     """
 
     def __init__(self) -> None:
         self._last_failures: OrderedDict[Hashable, int] = OrderedDict()
         self._counter = count(1)
-        self.spent: dict[Hashable, int] = {}
+        self.spent: dict[Hashable, tuple[int, int]] = {}
+        self.is_down: bool = False
 
     def last_failure(self, delivery: Delivery) -> int:
         """Return the serial number of the last failure in a message's group, or 0 if there was none."""
@@ -72,8 +76,9 @@ class BatchParts:
         # The last one is next.
         self._parts = [batch]
         self._failed = failed
-        self._failures = 0
-        self._has_failed = self._is_probing = False
+        self._failures = self._alone = 0
+        self._max_failures = MAX_FAILURES
+        self._has_failed = self._has_succeeded = self._is_probing = False
         self._behind_moved: list[Delivery] = []
 
     def __bool__(self) -> bool:
@@ -81,10 +86,11 @@ class BatchParts:
 
     @property
     def is_target_down(self) -> bool:
-        return self._failures >= DOWN_AFTER
+        return self._failures >= self._max_failures or self._alone >= MAX_ALONE
 
     def on_success(self, part: list[Delivery]) -> None:
-        self._failures, self._is_probing = 0, False
+        self._failures, self._alone, self._max_failures = 0, 0, MAX_FAILURES
+        self._has_succeeded, self._is_probing, self._failed.is_down = True, False, False
         for one in part if self._has_failed else ():
             self._failed.remove(one)
 
@@ -92,17 +98,24 @@ class BatchParts:
         """Note a failed call. `is_moved` says that its message gets a `RetryAfter`."""
         if not self._has_failed:
             self._has_failed = True
-            self._failures = min([self._failed.spent.pop(one.message.seq, 0) for one in heads_of(part)])
+            spent = [self._failed.spent.pop(one.message.seq, (0, 0)) for one in heads_of(part)]
+            self._failures, self._alone = min(spent)
+            if self._failed.is_down:
+                self._max_failures, self._is_probing = CALLS_WHILE_DOWN, True
         self._failures += 1
-        self._is_probing |= self._failures >= PROBE_AFTER
         if len(part) == 1:
+            self._alone += not self._has_succeeded
             self._failed.add(part[0])
+        self._is_probing |= self._failures >= PROBE_AFTER or self._alone >= PROBE_AFTER_ALONE
         if is_moved:
             self._behind_moved += self._run_left(part[0])[:1]
 
     def on_end(self) -> None:
         for one in self._behind_moved:
-            self._failed.spent[one.message.seq] = self._failures
+            self._failed.spent[one.message.seq] = self._failures, self._alone
+        # A batch of few groups runs out of messages before it reaches a bound.
+        has_only_failed = not (self._has_succeeded or self._behind_moved) and self._failures >= CALLS_WHILE_DOWN
+        self._failed.is_down |= self.is_target_down or has_only_failed
 
     def put(self, *parts: list[Delivery]) -> None:
         """Add lists that come next, in this order."""
