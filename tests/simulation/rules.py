@@ -228,11 +228,10 @@ def batch_rounds(world):
     for process, service in product(world.processes, world.scenario.services):
         rounds, latest = [], {}
         for call in (one for one in world.calls if one.process is process and one.service is service):
-            claims = [(record, bisect(record.claims, call.began)) for record in call.attempts]
-            if claims[0] not in latest:
+            if call.claims[0] not in latest:
                 rounds.append([])
-                latest |= dict.fromkeys(claims, rounds[-1])
-            latest[claims[0]].append(call)
+                latest |= dict.fromkeys(call.claims, rounds[-1])
+            latest[call.claims[0]].append(call)
         yield rounds
 
 

@@ -74,10 +74,14 @@ class Record:
 
 @dataclass(eq=False)
 class Call:
-    """One call of a handler. `attempts` has the record of each message, and its `ctx.attempt`."""
+    """One call of a handler. `attempts` has the record of each message, and its `ctx.attempt`.
+
+    `claims` has the id and the fence of each message, which differ for each of its claims.
+    """
 
     process: Process = field(repr=False)
     attempts: dict = field(repr=False)
+    claims: list = field(repr=False)
     began: float
     ended: float = inf
     result: str = "cancelled"
@@ -236,7 +240,8 @@ class World:
         return (lambda event, ctx: handle_list_plainly([event], [ctx])) if service.is_plain else handle
 
     def _begin(self, process, events, contexts):
-        call = Call(process, {self.records[ctx.id]: ctx.attempt for ctx in contexts}, self.machine.now)
+        attempts = {self.records[ctx.id]: ctx.attempt for ctx in contexts}
+        call = Call(process, attempts, [(ctx.id, ctx.fence) for ctx in contexts], self.machine.now)
         self.calls.append(call)
         for record, event in zip(call.attempts, events, strict=True):
             record.calls.append(call)
