@@ -97,14 +97,9 @@ def test_the_release_has_continued_a_file_that_this_version_had_used(place):
     assert (result["published"], result["duplicates"]) == (1, 0)
 
 
-def test_a_restore_has_lost_all_lines(place):
-    leave_behind(place, FINISHED, 0, "rows.jsonl")
-    assert "as after a restore" in resume(place, rows(5), "rows.jsonl").err
-    assert numbers(place) == [[1, 3, 5], [2, 4]]
-
-
-def test_a_restore_has_lost_some_lines(place):
-    leave_behind(place, FINISHED, 2, "rows.jsonl")
+@pytest.mark.parametrize(("stored", "left"), [(0, [[], []]), (2, [[1], [2]])], ids=["all", "some"])
+def test_a_restore_has_lost_lines(place, stored, left):
+    leave_behind(place, FINISHED, stored, "rows.jsonl")
     ran = resume(place, rows(5), "rows.jsonl")
     assert ran.status == 1 and "has no position" in ran.err
-    assert numbers(place) == [[1], [2]]
+    assert numbers(place) == left

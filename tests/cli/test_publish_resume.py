@@ -190,13 +190,19 @@ def test_it_stops_after_a_restore_from_before_the_import(place):
     assert handle(place) == [0, 1, 2]
 
 
-def test_a_recreated_queue_gets_all_lines(place):
-    text = f"{lines(1)}?\n{lines(2)}"
-    assert publish(place, text, "--reject", "bad").ok
+@pytest.mark.parametrize("was_drained", [True, False])
+def test_it_stops_at_a_recreated_queue(place, was_drained):
+    assert publish(place, lines(1, 2)).ok
+    handled = handle(place) if was_drained else []
     assert call("queues", "drop", place.name, "--url", place.url, "--yes").ok
-    ran = publish(place, text + lines(3), "--reject", "bad", "--create")
-    assert ran.status == 0 and "counts 3 records, but the queue counts 0" in ran.err
-    assert handle(place) == [1, 2, 3] and len(Path("bad").read_text().splitlines()) == 1
+    for _ in range(2):
+        ran = publish(place, lines(1, 2, 3), "--create")
+        assert ran.status == 1 and handle(place) == []
+    assert re.search(r'`(rm state|del "state")`, and then the same command', ran.err) and "with --skip 2" in ran.err
+    if not was_drained:
+        STATE.unlink()
+    assert publish(place, lines(1, 2, 3), *(["--skip", "2"] if was_drained else [])).ok
+    assert handled + handle(place) == [1, 2, 3]
 
 
 @pytest.mark.slow

@@ -40,10 +40,10 @@ def suggest_command(queue: str | None, *words: str, group: str | None = None) ->
     line = ["rqfast", *words, *(["--queue", queue] if queue else [])]
     if group is not None:
         line += ["--", group] if group.startswith("-") else [group]
-    return f"`{' '.join(map(_quote, line))}`"
+    return f"`{' '.join(map(quote, line))}`"
 
 
-def _quote(word: str) -> str:
+def quote(word: str) -> str:
     """Quote a word for a shell. Write it as bytes if the output would get escapes or marks within it."""
     if word.isprintable() and not (" " in word and has_right_to_left(word)):
         return shlex.quote(word)

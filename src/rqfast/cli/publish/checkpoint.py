@@ -18,6 +18,7 @@ import orjson
 from ...errors import ConfigError
 from ...texts.text import count
 from ..common.console import print_error
+from ..common.text import quote
 from .earlier_lines import EarlierLines, joined
 from .position import Position
 from .reading.reader import Reader
@@ -172,11 +173,8 @@ class Checkpoint:
             return in_queue
         if not self.sent and not self.lines:
             return 0
-        last_seq = self.position.last_seq()
-        if not last_seq and not self.skip and self.target == self._current_target:
-            return 0
         # Releases up to 0.2.0 kept no count. Their files apply, unless the queue has had too few messages.
-        if self.ids_until and last_seq >= (min(self.published, 1) if self.may_drop else self.published):
+        if self.ids_until and self.position.last_seq() >= (min(self.published, 1) if self.may_drop else self.published):
             return self.published
         return None
 
@@ -214,11 +212,13 @@ class Checkpoint:
         elif cut:
             skip += " (the next row was half written, so delete its cut message)"
         where = "the queue" if self.target == self._current_target else self._current_target
+        remove = f'del "{self.file}"' if os.name == "nt" else f"rm {quote(str(self.file))}"
         return ConfigError(
             f"{self.file} has sent {count(max(self.sent, self.lines), self._unit)} to {self.target}, but {where} has "
             "no position for them. Nothing was published now. If the queue lacks these messages, as after a restore "
-            f"from before the import, delete {self.file} to publish all again. If it only lacks the position, as after "
-            f"a long pause or `rqfast imports forget`, run the same command once with {skip}"
+            f"from before the import, delete {self.file} to publish all again: run `{remove}`, and then the same "
+            "command. If it only lacks the position, as after a long pause, `rqfast imports forget`, or a drop of the "
+            f"drained queue, run the same command once with {skip}"
         )
 
     def _after_cut(self, earlier: EarlierLines, cut: bytes) -> list[Chunk]:
