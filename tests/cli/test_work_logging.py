@@ -1,4 +1,4 @@
-"""Under `rqfast work`, the logging that a module sets up has the same effect as in a script."""
+"""Under `rqfast work`, the choices of a module for logging win, and rqfast makes the others."""
 
 import pytest
 
@@ -19,6 +19,7 @@ def ship(order: int):
     raise LookupError("no address")
 """
 TO_FILE = "{'version': 1, 'handlers': {'h': {'class': 'logging.FileHandler', 'filename': 'app.log'}}, 'root': {'handlers': ['h']}}"  # noqa: E501
+NULL_AT_ROOT = "logging.root.addHandler(logging.NullHandler())"
 TO_STDOUT = "addHandler(logging.StreamHandler(sys.stdout))"
 
 
@@ -39,13 +40,14 @@ def work(folder, setup, *options, in_handler=""):
         ("logging.basicConfig(filename='app.log')", "1"),
         ("logging.basicConfig(filename='app.log')", "2"),
         (f"logging.config.dictConfig({TO_FILE})", "1"),
-        ("worker.on_startup(lambda db: logging.basicConfig(filename='app.log', level='WARNING'))", "1"),
+        ("worker.on_startup(lambda db: logging.basicConfig(filename='app.log'))", "1"),
+        ("logging.info('loading'); logging.basicConfig(filename='app.log')", "1"),
     ],
-    ids=["basicConfig", "processes", "dictConfig", "start-up hook"],
+    ids=["basicConfig", "processes", "dictConfig", "start-up hook", "after a line"],
 )
 def test_a_file_gets_the_lines_instead_of_the_terminal(folder, setup, processes):
     terminal, file = work(folder, setup, "--processes", processes)
-    assert file.count("order shipped") == 1 and "LookupError: no address" in file and "serves ship" not in file
+    assert file.count("order shipped") == 1 and "LookupError: no address" in file and "serves ship" in file
     assert "order shipped" not in terminal and "LookupError" not in terminal
 
 
@@ -57,11 +59,34 @@ def test_a_handler_doubles_no_line(folder, logger, where):
     assert (terminal.count("order shipped"), terminal.count("Traceback")) == (1, 1)
 
 
-def test_without_a_set_up_the_lines_have_the_format_of_the_command(folder):
-    setup = "logging.getLogger('shop').addHandler(logging.NullHandler())"
-    terminal, _ = work(folder, setup, in_handler="logging.info('at the root')")
-    assert all(line in terminal for line in ("root: at the root", "shop: order shipped", "worker 'worker' serves ship"))
-    assert "INFO:root" not in terminal and "order read" not in terminal
+@pytest.mark.parametrize(
+    ("setup", "lines"),
+    [
+        ("logging.getLogger('shop').addHandler(logging.NullHandler())", []),
+        (NULL_AT_ROOT, []),
+        ("logging.info('loading')", ["root: loading"]),
+        ("worker.on_startup(lambda db: logging.warning('loading'))", ["root: loading"]),
+        (f"{NULL_AT_ROOT}; worker.on_startup(lambda db: logging.info('loading'))", ["root: loading"]),
+    ],
+    ids=["NullHandler", "NullHandler at the root", "line at import", "line in a hook", "both"],
+)
+def test_without_a_set_up_the_lines_have_the_format_of_the_command(folder, setup, lines):
+    terminal, _ = work(folder, setup, in_handler=f"logging.info('at the root'); {NULL_AT_ROOT}")
+    lines = [*lines, "root: at the root", "shop: order shipped", "worker 'worker' serves ship", "LookupError: no"]
+    assert [terminal.count(line) for line in lines] == [1] * len(lines), terminal
+    assert ":root:" not in terminal and "order read" not in terminal
+
+
+@pytest.mark.parametrize("setup", ["{}", "worker.on_startup(lambda db: {})"], ids=["module", "start-up hook"])
+def test_a_module_can_choose_the_default_level_and_format_of_python(folder, setup):
+    terminal, _ = work(folder, setup.format("logging.basicConfig(level='WARNING')"))
+    assert "WARNING:shop:order shipped" in terminal and "serves ship" not in terminal
+
+
+@pytest.mark.parametrize("setup", ["logging.info('loading')", "logging.basicConfig()", "logging.basicConfig(level=20)"])
+def test_log_level_applies_to_the_lines_of_the_handler(folder, setup):
+    assert "order read" in work(folder, setup, "--log-level", "debug")[0]
+    assert ("order shipped" in work(folder, setup, "--log-level", "error")[0]) == ("level=" in setup)
 
 
 def test_a_level_of_the_module_stays(folder):
@@ -69,7 +94,7 @@ def test_a_level_of_the_module_stays(folder):
 
 
 @pytest.mark.parametrize("processes", ["1", "2"])
-def test_log_level_only_applies_to_rqfast_if_the_module_logs_itself(folder, processes):
+def test_log_level_hides_no_lines_that_a_module_wants_in_its_own_log(folder, processes):
     setup = "logging.basicConfig(filename='app.log', level='DEBUG')"
     _, file = work(folder, setup, "--log-level", "warning", "--processes", processes)
     assert "order read" in file and "serves ship" not in file

@@ -1,10 +1,13 @@
-"""The log of a process that runs the user's module. It goes to stderr only if that module sets up no logging."""
+"""The log of a process that runs the user's module. rqfast decides only what that module leaves open."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+import sys
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from functools import wraps
+from typing import Any
 
 from ..common.log import Level, stderr_handler
 
@@ -21,39 +24,65 @@ class DefaultLog(ExitStack):
 
     def __init__(self, level: Level, is_chosen: bool) -> None:
         super().__init__()
-        self._level, self._is_chosen = level.upper(), is_chosen
+        self._level, self._is_chosen = logging.getLevelNamesMapping()[level.upper()], is_chosen
         self._handler = stderr_handler()
-        self.callback(setattr, logging, "lastResort", logging.lastResort)
-        logging.lastResort = self._handler
+        for name, value in (("lastResort", self._handler), ("basicConfig", _only_for_users(logging.basicConfig))):
+            self.callback(setattr, logging, name, getattr(logging, name))
+            setattr(logging, name, value)
+        # Set it before the import, because a module that chooses WARNING leaves no trace of that. A script that has
+        # called the command may have chosen it already.
+        if logging.root.level == logging.WARNING and not self._has_users_handler():
+            self._set_level(logging.root, self._level)
 
     def after_import(self) -> None:
-        """Set the level. A level that the module has set only gives way to --log-level."""
+        """Apply --log-level. If the module has a handler and a lower level, its own lines keep that."""
         root = logging.root
-        logger = logging.getLogger("rqfast") if root.handlers else root
-        if self._is_chosen or (not root.handlers and root.level == logging.WARNING):
-            self.callback(logger.setLevel, logger.level)
-            logger.setLevel(self._level)
+        if self._is_chosen and self._has_users_handler():
+            self._set_level(logging.getLogger("rqfast"), self._level)
+            self._set_level(root, min(root.level, self._level))
+        elif self._is_chosen:
+            self._set_level(root, self._level)
+        if root.handlers:  # A NullHandler turns off the last resort.
+            self.after_start()
         # `dictConfig` disables the loggers that exist. Ours exist only because the command imported rqfast first.
         if logging.getLogger("rqfast.work").disabled:
             for name in ("rqfast", "rqfast.work", "rqfast.worker"):
                 logging.getLogger(name).disabled = False
 
     def after_start(self) -> None:
-        """Add the handler to the root logger. Otherwise a call of `logging.info` would add Python's default one."""
-        if not logging.root.handlers:
+        """Add the handler to the root logger, so that it also gets the lines of loggers that have a handler."""
+        if not self._has_users_handler():
             self._handler.addFilter(self._is_unwritten)
             logging.root.addHandler(self._handler)
             self.callback(logging.root.removeHandler, self._handler)
 
+    def _set_level(self, logger: logging.Logger, level: int) -> None:
+        self.callback(logger.setLevel, logger.level)
+        logger.setLevel(level)
+
+    def _has_users_handler(self) -> bool:
+        return any(one is not self._handler and type(one) is not logging.NullHandler for one in logging.root.handlers)
+
     def _is_unwritten(self, record: logging.LogRecord) -> bool:
         """Return whether no handler of the user replaces ours: one of the root logger, or one for the terminal."""
-        return len(logging.root.handlers) == 1 and not any(
+        return not self._has_users_handler() and not any(
             isinstance(one, logging.StreamHandler)
             and not isinstance(one, logging.FileHandler)
             and record.levelno >= one.level
             and one.filter(record)
             for one in _handlers_below_root(record.name)
         )
+
+
+def _only_for_users(basic_config: Callable[..., None]) -> Callable[..., None]:
+    """Ignore the calls of `basicConfig` that `logging.info` and its like make. They are no set-up of the user."""
+
+    @wraps(basic_config)
+    def call(**options: Any) -> None:
+        if sys._getframe(1).f_globals is not vars(logging):
+            basic_config(**options)
+
+    return call
 
 
 def _handlers_below_root(name: str) -> Iterator[logging.Handler]:
