@@ -1,5 +1,6 @@
 """If one process of `rqfast work` runs, several do too, however the program was started."""
 
+import json
 import os
 import subprocess
 import sys
@@ -67,3 +68,46 @@ def test_the_processes_run_without_a_hub_that_cannot_start(folder, temporary):
     (folder / ("long" * 40)).mkdir()
     log = work(folder, f"import tempfile; tempfile.tempdir = {temporary!r}")
     assert "cannot start a hub" in log and "Traceback" not in log
+
+
+LOOKING = """
+import json, multiprocessing, sys, rqfast, __main__ as main
+at_import = list(sys.argv)
+worker = rqfast.Worker("q.db")
+@worker.subscriber()
+def look(_):
+    spawned = multiprocessing.get_context("spawn").Process(target=int)
+    spawned.start()
+    spawned.join()
+    seen = {
+        "main": [main.__file__, main.__package__, main.__spec__ and main.__spec__.name],
+        # The last argument is the number of processes.
+        "arguments": [at_import[:-1], sys.argv[:-1], sys.orig_argv[:-1]],
+        "python": [sys.path, str(sys.flags), sys._xoptions, sys.warnoptions],
+        "spawned": spawned.exitcode,
+    }
+    with open("seen", "w") as file:
+        json.dump(seen, file)
+"""
+
+
+@pytest.mark.parametrize(
+    "start",
+    ["-m rqfast", "bin/start.py", "bin", "-P -O -X int_max_str_digits=0 -X pycache_prefix=cache -X utf8 bin/start.py"],
+    ids=["module", "script", "folder", "options"],
+)
+def test_a_process_is_the_same_program_as_a_single_one(folder, start):
+    (folder / "bin").mkdir()
+    for name in ("start.py", "__main__.py"):
+        (folder / "bin" / name).write_text("from rqfast.cli import main\nif __name__ == '__main__':\n    main()")
+    (folder / "jobs.py").write_text(LOOKING)
+    seen = []
+    for processes in ("1", "2"):
+        with rqfast.connect("q.db") as queue:
+            queue.publish("g", None)
+        command = [sys.executable, *start.split(), "work", "jobs:worker", "--burst", "--processes", processes]
+        ran = subprocess.run(command, env=environment(folder), capture_output=True, text=True, timeout=SECONDS)
+        assert (folder / "seen").exists(), ran.stderr
+        seen.append(json.loads((folder / "seen").read_text()))
+        (folder / "seen").unlink()
+    assert seen[1] == seen[0] and seen[0]["spawned"] == 0

@@ -15,6 +15,7 @@ import sys
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
+from importlib.machinery import ModuleSpec
 from typing import IO, Any
 
 from .. import LINK_VARIABLE
@@ -22,9 +23,11 @@ from .. import LINK_VARIABLE
 if sys.platform == "win32":
     import msvcrt
 
-# In an archive of shiv or pex, rqfast can only be imported with the path that the archive has set up.
+# In an archive of shiv or pex, rqfast can only be imported with the path that the archive has set up. Until then, a
+# file such as json.py in the working folder must not hide the module of Python.
 _START = (
-    f"import json, os, sys; sys.path[:] = json.loads(os.environ[{LINK_VARIABLE!r}])['path']; "
+    "import sys; sys.path[:] = filter(None, sys.path); import json, os; "
+    f"sys.path[:] = json.loads(os.environ[{LINK_VARIABLE!r}])['path']; "
     "from rqfast.cli import main; sys.exit(main())"
 )
 # How long the report of a process that has ended may take to arrive, in seconds.
@@ -32,7 +35,7 @@ REPORT_TIMEOUT = 1.0
 
 
 class Child(subprocess.Popen[bytes]):
-    """A process that runs a command of rqfast, with the interpreter options and the import path of this one.
+    """A process that runs a command of rqfast, and looks like this one to the user's code.
 
     Args:
         arguments: The command and its arguments.
@@ -46,7 +49,7 @@ class Child(subprocess.Popen[bytes]):
         with ExitStack() as theirs, ExitStack() as ours:
             stops, self._pipe = _pipe(theirs, ours)
             reports, report = _pipe(ours, theirs)
-            link: dict[str, Any] = {"arguments": arguments, "hub": hub, "path": list(map(str, sys.path))}
+            link: dict[str, Any] = {"arguments": arguments, "hub": hub, **_describe_program()}
             if sys.platform == "win32":
                 # Windows passes on no file descriptors but the standard streams.
                 handle = msvcrt.get_osfhandle(report.fileno())
@@ -101,12 +104,38 @@ def _command_line(arguments: Sequence[str]) -> list[str]:
     if getattr(sys, "frozen", False) or any(one.startswith("__main__:") for one in arguments):
         # A frozen program has no interpreter, and only a script itself can declare the worker in its `__main__`.
         return [sys.executable, *sys.orig_argv[1:]]
-    # multiprocessing uses this function for the same purpose. It leaves out -u.
+    # multiprocessing uses this function for the same purpose. It leaves out -u and some options of -X.
     options: list[str] = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
+    options += [f"-X{name}" if value is True else f"-X{name}={value}" for name, value in sys._xoptions.items()]
     if getattr(sys.__stdout__, "write_through", False):
         options.append("-u")
-    # Without -P, a file such as json.py in the working folder would hide the module of Python.
-    return [sys.executable, *options, "-P", "-c", _START, *arguments]
+    return [sys.executable, *options, "-c", _START, *arguments]
+
+
+def _describe_program() -> dict[str, Any]:
+    """Return what the user's code can see of how this process was started."""
+    main = sys.modules["__main__"]
+    return {
+        "path": list(map(str, sys.path)),
+        "argv": list(map(str, sys.argv)),
+        "orig_argv": sys.orig_argv,
+        "file": getattr(main, "__file__", None),
+        "module": getattr(main.__spec__, "name", None),
+    }
+
+
+def _adopt_program(link: dict[str, Any]) -> None:
+    """Let the user's code see what `_describe_program` has returned in the parent."""
+    for name in ("path", "argv", "orig_argv"):
+        getattr(sys, name)[:] = link.get(name, getattr(sys, name))
+    main = sys.modules["__main__"]
+    # Libraries such as python-dotenv take a `__main__` without a file for an interactive prompt.
+    if link.get("file") and not hasattr(main, "__file__"):
+        main.__file__ = link["file"]
+        # Without the name, a new process of multiprocessing would run the file of a package as a script.
+        if link["module"]:
+            main.__spec__ = ModuleSpec(link["module"], None, origin=link["file"])
+            main.__package__ = main.__spec__.parent
 
 
 class Parent:
@@ -121,7 +150,7 @@ class Parent:
         link = json.loads(os.environ.pop(LINK_VARIABLE, "{}"))
         self.is_linked = bool(link)
         self.hub: str | None = link.get("hub")
-        sys.path[:] = link.get("path", sys.path)
+        _adopt_program(link)
         self._report: int | None = link.get("report")
         if self._report is not None:
             if sys.platform == "win32":
