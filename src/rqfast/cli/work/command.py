@@ -32,6 +32,7 @@ from ..common.supervised import Parent
 from .default_log import DefaultLog
 from .groups import all_groups
 from .hub_process import hub_for_processes
+from .outages import StartRetries
 from .supervisor import FINISHED, SourceWatcher, Supervisor
 
 if TYPE_CHECKING:
@@ -77,6 +78,8 @@ def work(
     it keeps dying. If every process fails to start three times in a row, the command exits. Rows of an Inbox wait
     until their leases end.
 
+    While the database is down, the command waits, also at its start. Only with --burst does it give up.
+
     The log goes to stderr, unless the module sets up logging itself.
     """
     has_level = getattr(context.get_parameter_source("log_level"), "name", "") == "COMMANDLINE"
@@ -95,7 +98,9 @@ def work(
             raise typer.Exit(supervisor.run(hub))
     parent = Parent() if supervised else None
     default_log = context.with_resource(DefaultLog(log_level, has_level))
-    worker = load(target)
+    retries = StartRetries(not burst and release_leases_of is None, supervised)
+    if (worker := retries.run(partial(load, target))) is None:
+        return
     default_log.after_import()
     if queue is None and worker.options["queue"] is None and not old_forms.ENABLED:
         queue = os.environ.get(QUEUE_VARIABLE)
@@ -105,12 +110,10 @@ def work(
         return
     if metrics_port is not None:
         serve_metrics(metrics_port, lambda: _registry_of_worker(worker))
-    if parent is not None:
-        _follow(parent, worker)
-    worker._on_start = partial(_on_start, default_log, parent)  # type: ignore[method-assign]
-    worker.startup_hooks[:] = [_exit_on_error(hook, worker.name) for hook in worker.startup_hooks]
+    _prepare(worker, default_log, retries, parent)
+    run = partial(worker.run, burst=True) if burst else worker.run
     try:
-        counts = _on_its_queue(worker, queue, partial(worker.run, burst=True) if burst else worker.run)
+        counts = retries.run(partial(_on_its_queue, worker, queue, run)) or Counts()
     except QueueMissing as error:
         raise InvalidUsage(f"{error}; {ADVICE_OR_CREATE}") from error
     _report(counts, worker, json, supervised)
@@ -118,7 +121,17 @@ def work(
         raise typer.Exit(FINISHED)
 
 
-def _on_start(default_log: DefaultLog, parent: Parent | None) -> None:
+def _prepare(worker: Worker, default_log: DefaultLog, retries: StartRetries, parent: Parent | None) -> None:
+    """Let the command take part in the start and the stop of a worker."""
+    if parent is not None:
+        _follow(parent, worker)
+    worker._on_signal = partial(retries.on_signal, worker._on_signal)  # type: ignore[method-assign]
+    worker._on_start = partial(_on_start, default_log, retries, parent)  # type: ignore[method-assign]
+    worker.startup_hooks[:] = [_exit_on_error(hook, worker.name) for hook in worker.startup_hooks]
+
+
+def _on_start(default_log: DefaultLog, retries: StartRetries, parent: Parent | None) -> None:
+    retries.is_wanted = False
     default_log.after_start()
     if parent is not None:
         parent.report_start()

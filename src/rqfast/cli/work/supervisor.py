@@ -16,7 +16,7 @@ from itertools import islice
 from pathlib import Path
 from types import FrameType
 
-from ..common.exit_codes import FAILED, OK, UNAVAILABLE, USAGE
+from ..common.exit_codes import FAILED, OK, USAGE
 from ..common.supervised import Child
 
 log = logging.getLogger("rqfast.work")
@@ -31,8 +31,10 @@ HEALTHY_AFTER = 30.0
 # The exit code of a supervised process after its burst, or after its own code called `worker.stop()`. It is not
 # replaced.
 FINISHED = 11
+# The exit code of one that could not start because the database is down. It is always replaced.
+NO_DATABASE = 12
 # The exit codes after a request to stop. A process that is still starting dies of the signal.
-STOPPED = (OK, FINISHED, -signal.SIGTERM, -signal.SIGINT, 128 + signal.SIGINT)
+STOPPED = (OK, FINISHED, NO_DATABASE, -signal.SIGTERM, -signal.SIGINT, 128 + signal.SIGINT)
 # If every process ends this often in a row before its worker has started, the supervisor gives up.
 MAX_FAILED_STARTS = 3
 
@@ -175,7 +177,8 @@ class Supervisor:
         """If the process has exited, decide whether to restart it."""
         code = process.poll()
         has_started = process.has_started
-        if has_started:
+        has_failed_to_start = not has_started and code != NO_DATABASE
+        if not has_failed_to_start:
             slot.failed_starts = 0
         if code is None:
             return
@@ -183,7 +186,7 @@ class Supervisor:
         if code == FINISHED:
             slot.process, slot.is_finished = None, True
             log.info("process %d has finished", slot.number)
-        elif code == USAGE or (not has_started and self._counts_as_failed(code) and self._all_fail_to_start(slot)):
+        elif code == USAGE or (has_failed_to_start and self._all_fail_to_start(slot)):
             if code not in (FAILED, USAGE):
                 log.error("process %d %s", slot.number, _describe_exit(code))
             self._give_up(slot, code if code > 0 else FAILED)
@@ -193,10 +196,6 @@ class Supervisor:
             if has_started:
                 slot.releasing = threading.Thread(target=self._release_leases, args=(process.pid,), daemon=True)
                 slot.releasing.start()
-
-    def _counts_as_failed(self, code: int) -> bool:
-        # With --reload, giving up means waiting for a change of the code. That brings no database back.
-        return self._sources is None or code != UNAVAILABLE
 
     def _give_up(self, slot: ProcessSlot, code: int) -> None:
         """Stop restarting a process that has logged why it cannot start. Only a change of the code can help."""
@@ -253,4 +252,6 @@ def _free_port() -> int:
 def _describe_exit(code: int) -> str:
     if code == OK:
         return "was stopped"
+    if code == NO_DATABASE:
+        return "could not reach the database"
     return f"was killed (signal {-code})" if code < 0 else f"failed (exit code {code})"

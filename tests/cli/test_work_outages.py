@@ -1,0 +1,119 @@
+"""`rqfast work` outlasts an outage of its database, wherever that meets it."""
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import contextmanager
+
+import pytest
+
+import rqfast
+from tests.cli.workers import done, pids, wait
+from tests.support.command import COMMAND, SECONDS, environment, rqfast_command
+from tests.support.ports import NOWHERE
+from tests.support.proxy import ProxiedCluster
+from tests.support.views import queue_name
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform == "win32", reason="sends signals")]
+
+JOBS = """
+import os, rqfast
+URL, OPTIONS = os.environ["SHOP_URL"], dict(queue=os.environ["SHOP_QUEUE"], connect_retries=1, discover=False)
+worker = rqfast.Worker(URL, max_poll=0.05, **OPTIONS)
+@worker.subscriber(max_attempts=9, dead_letter=True)
+def note(event: str):
+    with open("done.txt", "a") as file:
+        file.write(event + "\\n")
+"""
+# What needs the database first.
+STARTS = {
+    "worker": "",
+    "module": "queue = rqfast.connect(URL, **OPTIONS)",
+    "hook": """
+worker = rqfast.Worker("other.db")
+worker.subscriber()(note)
+@worker.on_startup
+async def fetch(db):
+    async with rqfast.connect_async(URL, **OPTIONS) as queue:
+        await worker.publish("g", (await queue.peek("g"))[0].event)
+""",
+}
+
+
+@contextmanager
+def working(folder, code, url, queue, *options):
+    (folder / "jobs.py").write_text(JOBS + code)
+    command = [*COMMAND, "work", "jobs:worker", "--create", *options]
+    env = environment(folder) | {"SHOP_URL": url, "SHOP_QUEUE": queue}
+    with (
+        (folder / "work.log").open("w") as log,
+        subprocess.Popen(command, env=env, stdout=log, stderr=log) as process,
+    ):
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def wait_for_lines(folder, process, text, count):
+    log = folder / "work.log"
+    wait(folder, text, lambda: process.poll() is not None or log.read_text().count(text) >= count)
+    assert process.poll() is None, log.read_text()
+
+
+def wait_for_failed_starts(folder, process, processes):
+    """Wait for more of them than end the command if they have another reason."""
+    for text in ["cannot start yet"] if processes == 1 else [f"process {n} could not reach" for n in (1, 2)]:
+        wait_for_lines(folder, process, text, 3)
+
+
+@pytest.mark.cluster("one node")
+@pytest.mark.parametrize("processes", [1, 2])
+@pytest.mark.parametrize("start", STARTS)
+def test_an_outage_at_the_start(one_node, folder, start, processes):
+    name = queue_name()
+    with rqfast.connect(one_node.url, queue=name) as queue, ProxiedCluster(one_node) as proxied:
+        queue.publish("g", "one")
+        proxied.down()
+        with working(folder, STARTS[start], proxied.url, name, "--processes", str(processes)) as process:
+            wait_for_failed_starts(folder, process, processes)
+            proxied.up()
+            wait(folder, "the message", lambda: ["one"] in done(folder))
+            process.terminate()
+            assert process.wait(SECONDS) == 0
+
+
+@pytest.mark.cluster("one node")
+def test_all_processes_die_during_an_outage(one_node, folder):
+    name = queue_name()
+    with (
+        rqfast.connect(one_node.url, queue=name) as queue,
+        ProxiedCluster(one_node) as proxied,
+        working(folder, "", proxied.url, name, "--processes", "2") as process,
+    ):
+        wait_for_lines(folder, process, "serves note", 2)
+        proxied.down()
+        for pid in pids(folder):
+            os.kill(pid, signal.SIGKILL)
+        wait_for_failed_starts(folder, process, 2)
+        proxied.up()
+        queue.publish("g", "after")
+        wait(folder, "the message", lambda: done(folder) == [["after"]])
+
+
+@pytest.mark.parametrize("processes", ["1", "2"])
+def test_a_signal_ends_the_wait(folder, processes):
+    with working(folder, "", NOWHERE, "shop", "--processes", processes) as process:
+        wait_for_lines(folder, process, "cannot start yet", 1)
+        process.terminate()
+        assert process.wait(SECONDS) == 0
+    assert processes == "2" or "It never reached the database." in (folder / "work.log").read_text()
+
+
+@pytest.mark.parametrize("processes", ["1", "2"])
+def test_a_burst_gives_up(folder, processes):
+    (folder / "jobs.py").write_text(JOBS)
+    options = ["--burst", "--processes", processes]
+    ran = rqfast_command(folder, "work", "jobs:worker", *options, SHOP_URL=NOWHERE, SHOP_QUEUE="shop")
+    assert ran.returncode == 3 and "connection refused" in ran.stderr
