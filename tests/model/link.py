@@ -9,7 +9,7 @@ import random
 import sys
 from dataclasses import dataclass
 
-from tests.model.link_faults import ENDLESS, FAULTS, MOVED, REPEATED, STOPPED
+from tests.model.link_faults import ENDLESS, MOVED, RANDOM_FAULTS, REPEATED, STOPPED
 from tests.model.link_programs import CALLS, DOWNLOADS, UPLOADS, LinkPrograms
 from tests.model.pipeline import Scenario, main
 from tests.support.virtual_link import FAST, LinkNetwork
@@ -66,7 +66,7 @@ class LinkScenario(Scenario):
 def random_scenario(seed):
     dice = random.Random(f"link {seed}")
     pick, rates = dice.choice, (MEGABIT // 4, MEGABIT, MEGABIT, 8 * MEGABIT, FAST)
-    fault = pick(list(FAULTS)) if dice.random() < 0.6 else ""
+    fault = pick(list(RANDOM_FAULTS)) if dice.random() < 0.6 else ""
     return LinkScenario(
         seed=seed,
         call=pick(CALLS),

@@ -25,6 +25,11 @@ def _fail_lookups(network):
     network.names.clear()
 
 
+def _silence_nodes_in_use(network):
+    network.addresses |= {connection.address: "silent" for connection in network.connections}
+    network.forget()
+
+
 def _move(state, network):
     """Give each name a new address, after a time without any."""
     _lose_addresses(state, network)
@@ -66,4 +71,6 @@ REPEATED = {
     "repeated, dial error": partial(_repeat, "pool get: dial tcp 127.0.0.11:4002: connect: connection refused"),
 }
 ENDLESS = {"endless, 20 bytes a second": partial(_trickle, 20), "endless, 4 KB a second": partial(_trickle, 4000)}
-FAULTS = FORGOTTEN | MOVED | TWO_ADDRESSES | STOPPED | REPEATED | ENDLESS | {"cut": _cut}
+RANDOM_FAULTS = FORGOTTEN | MOVED | TWO_ADDRESSES | STOPPED | REPEATED | ENDLESS | {"cut": _cut}
+# A client only gets over this one with several addresses and without discovery.
+FAULTS = RANDOM_FAULTS | {"its node is silent": _silence_nodes_in_use}

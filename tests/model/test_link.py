@@ -54,6 +54,17 @@ def test_errors_are_true_if_a_tunnel_hides_a_very_slow_upload(passes, call):
     passes(call=call, count=10, size=50_000, up=MEGABIT // 8, hidden=True)
 
 
+@each("call", UPLOADS)
+def test_a_hidden_upload_is_not_repeated_at_the_other_addresses(passes, call):
+    assert slowest(passes(call=call, count=14, size=50_000, up=MEGABIT, down=MEGABIT, hidden=True, url="all")) < 6.5
+
+
+@each("call", UPLOADS)
+def test_a_large_upload_leaves_a_silent_node_for_the_next_address(play, call):
+    scenario = LinkScenario(call=call, count=18, size=50_000, url="all", discover=False, fault="its node is silent")
+    assert 0.5 < slowest(play(scenario)) < 2.5
+
+
 @each("call", DOWNLOADS)
 @each("rate", [MEGABIT, 10_000])
 def test_a_slow_download_succeeds_without_waste(passes, call, rate):

@@ -15,7 +15,7 @@ from ....call_future import cancel_tasks
 from .connector import ask_again
 from .leader import ASK_EVERY, ASK_EVERY_LATER, next_lookup
 from .post import Post
-from .replies import SendResult
+from .replies import ReplyKind, SendResult
 
 if TYPE_CHECKING:
     from .client import RqliteClient
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 MAX_COPIES = 4
 # Seconds without a reply before the client looks for another leader.
 SILENCE_TIMEOUT = 0.5
+# How long it can take to ask two nodes whether they are up, in seconds.
+TWO_QUESTIONS = 1.5
 # A transfer may pause for this many seconds, as after a lost packet, or for half of `timeout`.
 MAX_PAUSE = 2.0
 # How long one transfer or one request that is safe to repeat may take, in seconds.
@@ -136,12 +138,27 @@ class Copies:
             leader = None
             if not self.is_moving() and (asked_at := self._now()) >= self._lookup_at:
                 self._lookup_at = next_lookup(asked_at, self._since)
-                leader = await self._unless_answered(find_leader(self.node), min(self.again_at, deadline()))
+                leader = await self._unless_answered(self._find(find_leader), min(self.again_at, deadline()))
             if self.finished() is None and self._now() < deadline():
                 on_wait(self._next_node(leader))
                 until = math.inf if self.is_moving() else min(self._lookup_at, self.again_at)
                 await self._wait(min(until, deadline(), self._now() + ASK_EVERY))
         return self.posts.pop(task), task.result()
+
+    async def _find(self, find_leader: Callable[[str], Awaitable[str | None]]) -> str | None:
+        """Look for another node. Without discovery, stop waiting for an upload whose own node has gone silent."""
+        node = self.node
+        other = await find_leader(node)
+        is_long_wait = min(self._arrives_at, self.again_at) > self._now() + TWO_QUESTIONS
+        is_guess = not self._client.cluster.discover and other != node
+        # Ask the other node first. If it does not answer either, the upload may be filling a slow link.
+        if other and is_guess and is_long_wait and await self._answers(other) and not await self._answers(node):
+            self._arrives_at = -math.inf
+        return other
+
+    async def _answers(self, node: str) -> bool:
+        result = await self._client.ask_leader(node)
+        return not result.unreachable and result.kind is not ReplyKind.UNKNOWN
 
     def _next_node(self, leader: str | None) -> str | None:
         """Return the node that must get a copy now, if there is one."""
