@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from threading import Barrier
+from threading import Barrier, get_ident
+from typing import Any
 
 import pytest
 
@@ -118,6 +120,30 @@ def test_a_late_or_doubled_first_copy_changes_nothing(blocking: FaultyQueue, cal
             rule.wait()[0].delivered = False
             assert [late.status for late in rule.deliver()] == [200]
             assert rows(q, COLUMNS) == before
+
+
+@pytest.mark.parametrize("method", ["sendall", "recv"])
+def test_any_error_of_a_replaced_socket(blocking: FaultyQueue, method: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Libraries such as gevent have their own code for sockets, with their own errors."""
+
+    def replaced(sock: socket.socket, *arguments: Any) -> Any:
+        result = real(sock, *arguments)
+        if errors and get_ident() == caller and sock.family == socket.AF_INET:
+            raise errors.pop()
+        return result
+
+    q, view, call = blocking, blocking.open(), LONE["publish"]
+    real, caller, errors = getattr(socket.socket, method), get_ident(), []
+    monkeypatch.setattr(socket.socket, method, replaced)
+    for error in (ConnectionResetError(104, "reset"), TimeoutError("timed out"), ValueError("closed"), AssertionError):
+        for watched in trials():
+            state = prepared(q, view, call)
+            errors.append(error)
+            answer = watched(call.make, view, state)
+            was_raised = not errors
+            errors.clear()
+            call.check(q, view, state, answer)
+        assert was_raised
 
 
 def test_a_garbled_chunk_on_the_loop(blocking: FaultyQueue) -> None:

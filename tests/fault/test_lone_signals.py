@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import gc
 import itertools
 import signal
@@ -9,8 +10,10 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import wait
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
+import aiohttp
 import pytest
 
 import rqfast
@@ -132,29 +135,84 @@ def test_ctrl_c_while_the_caller_waits(blocking: FaultyQueue, call: Call, is_app
         wait_until("no lease", lambda seqs=seqs: state_of(q, seqs) in (before, RETURNED.get(call.name, after)))
 
 
-def test_a_timeout_error_of_a_signal_handler_is_not_taken_for_that_of_the_socket(blocking: FaultyQueue) -> None:
-    def give_up(*_: object) -> None:
-        raise TimeoutError("of the handler")
+def give_up(*_: object) -> None:
+    raise TimeoutError("of the handler")
 
+
+def give_up_without_arguments(number: int, frame: object) -> None:
+    del number, frame
+    raise aiohttp.ClientConnectionError("of the handler")
+
+
+def give_up_once(error: Exception, number: int, frame: object) -> None:
+    signal.signal(number, signal.SIG_IGN)
+    raise error
+
+
+@pytest.mark.parametrize(
+    "handler",
+    [give_up, give_up_without_arguments, partial(give_up_once, ConnectionResetError(104, "of the handler"))],
+    ids=["timeout", "aiohttp", "reset"],
+)
+def test_an_error_of_a_signal_handler_is_not_taken_for_that_of_the_socket(blocking: FaultyQueue, handler: Any) -> None:
     q, view = blocking, blocking.open()
-    before = signal.signal(signal.SIGUSR1, give_up)
+    before = signal.getsignal(signal.SIGUSR1)
     try:
         for watched in trials():
+            signal.signal(signal.SIGUSR1, handler)
             prepared(q, view, LONE["publish"])
             signal_at(rule := q.proxy.delay(reply=True, count=None), signal.SIGUSR1)
-            with pytest.raises(TimeoutError, match="of the handler"):
+            with pytest.raises(Exception, match="of the handler") as caught:
                 watched(view.publish, GROUP, "new")
             removed([rule])
+            assert not isinstance(caught.value, rqfast.RqfastError)
             assert state_of(q, warm_up(view)) == STATES["publish"][1]
     finally:
         signal.signal(signal.SIGUSR1, before)
 
 
+def test_nor_is_an_error_that_another_thread_raises_in_this_one(blocking: FaultyQueue) -> None:
+    q, view = blocking, blocking.open()
+    arguments = ctypes.c_ulong(threading.get_ident()), ctypes.py_object(BrokenPipeError)
+    for watched in trials():
+        prepared(q, view, LONE["publish"])
+        rule = q.proxy.delay(reply=True, count=None)
+        in_thread(lambda rule=rule: rule.wait() and ctypes.pythonapi.PyThreadState_SetAsyncExc(*arguments))
+        with pytest.raises(BrokenPipeError):
+            watched(view.publish, GROUP, "new")
+        removed([rule])
+        assert state_of(q, warm_up(view)) == STATES["publish"][1]
+
+
+@pytest.mark.parametrize("is_applied", [True, False], ids=["applied", "late"])
+def test_a_signal_handler_waits_for_the_call_of_another_thread(
+    blocking: FaultyQueue, is_applied: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The other call must not depend on the copy that follows a silence, so none follows here."""
+
+    def wait_for_other(*_: object) -> None:
+        removed([rule])
+        others.append(joined(in_thread(lambda: view.publish("other", 0)), "the other thread"))
+
+    monkeypatch.setattr("rqfast.backends.rqlite.requests.exchange.FIRST_PATIENCE", 600)
+    q, view = blocking, blocking.open(discover=False)
+    before = signal.signal(signal.SIGUSR1, wait_for_other)
+    try:
+        for watched in trials():
+            others: list[int] = []
+            prepared(q, view, LONE["publish"])
+            signal_at(rule := q.proxy.delay(reply=is_applied, count=None), signal.SIGUSR1)
+            assert watched(view.publish, GROUP, "new") < others[0]
+            assert state_of(q, others) == STATES["publish"][1]
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+
+
 @each_lone_call
-@pytest.mark.parametrize("who", ["handler", "thread"])
-@pytest.mark.normal_run("one node-handler-publish")
+@pytest.mark.parametrize("who", ["handler", "thread", "joined thread"])
+@pytest.mark.normal_run("one node-handler-publish", "one node-joined thread-publish")
 def test_another_call_at_any_line(q: FaultyQueue, call: Call, who: str) -> None:
-    """A signal handler's call ends before the outer one continues. A thread's call only begins there."""
+    """A signal handler's call ends before the outer one continues. A thread's call may only begin there."""
     view, others = q.open(), []
 
     def publish() -> int:
@@ -165,9 +223,10 @@ def test_another_call_at_any_line(q: FaultyQueue, call: Call, who: str) -> None:
             others.append(publish())
         else:
             others.append(in_thread(publish))
-            wait(others, 0.01)
+            assert not wait(others, 0.01 if who == "thread" else 60).not_done or who == "thread"
 
-    for line in each_line():
+    # A call that waits for the blocked thread takes time.
+    for line in each_line(step=size(5, 1) if who == "joined thread" else 1):
         state = prepared(q, view, call)
         answer = line.run(call, view, state, inside)
         seqs = others if who == "handler" else [joined(other, "the other thread") for other in others]

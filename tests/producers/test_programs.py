@@ -19,7 +19,7 @@ from tests.producers.site import TIMEOUT
 from tests.support.cluster import wait_until
 from tests.support.command import COMMAND, SECONDS, environment
 from tests.support.script import run_python
-from tests.support.views import run_async
+from tests.support.views import queue_name, run_async
 
 pytestmark = pytest.mark.slow
 
@@ -124,6 +124,28 @@ with rqfast.connect(sys.argv[1], **json.loads(sys.argv[2]), max_batch=1) as queu
     queue.flush()
     gevent.sleep(0.6)
 """
+
+
+LATE_PATCH = """
+import json, sys, rqfast
+from gevent import monkey
+
+with rqfast.connect(sys.argv[1], **json.loads(sys.argv[2])) as queue:
+    for n in range(60):
+        if n == int(sys.argv[3]):
+            monkey.patch_all(thread=False, select=False)  # This is what `import grequests` does.
+        queue.publish("g", n)
+"""
+
+
+@pytest.mark.parametrize("calls", ["0", "30"])
+def test_a_queue_closes_after_a_late_patch_by_gevent(dev_server, tmp_path, calls):
+    pytest.importorskip("gevent")
+    options = {"queue": queue_name(), "hub": False}
+    ran = run_python(tmp_path, "-W", "ignore", "-c", LATE_PATCH, dev_server.url, json.dumps(options), calls)
+    assert (ran.returncode, ran.stderr) == (0, "")
+    with rqfast.connect(dev_server.url, **options) as queue:
+        assert [one.event for one in queue.peek("g", 100)] == list(range(60))
 
 
 def test_greenlets_of_gevent_see_no_event_loop(site, tmp_path):

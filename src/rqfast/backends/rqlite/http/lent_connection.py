@@ -24,6 +24,8 @@ from .send_queue import queued_bytes
 
 # A reply is late after this many seconds. The event loop then watches the request for silence and timeouts.
 LATE = 0.05
+# A thread that waits for a reply wakes up after each LATE. If it does not for this long, it is blocked.
+BLOCKED = 2 * LATE
 READ_SIZE = 65536
 READABLE: int = getattr(select, "POLLIN", 0)
 _NOT_READY = BlockingIOError, ssl.SSLWantReadError
@@ -63,6 +65,7 @@ class LentConnection:
 
     Attributes:
         used_at: the monotonic time of its last request.
+        late_at: when the sending thread wakes up next, at the latest.
     """
 
     def __init__(self, endpoint: Endpoint, sock: socket.socket, peer: str, opened_at: float) -> None:
@@ -72,7 +75,7 @@ class LentConnection:
         self._number = sock.fileno()
         self._new_poll: Callable[[], Any] = vars(select)["poll"]
         self._is_closed = self._is_spent = False
-        self._late_at = 0.0
+        self.late_at: float = 0.0
         self._user: LentPost | None = None
         protocol: Any = _NoFlowControl()
         self._parser = aiohttp.http.HttpResponseParser(
@@ -92,26 +95,18 @@ class LentConnection:
 
     def is_idle(self) -> bool:
         """Return whether it is open, trusted, and has nothing to read but the session tickets of TLS."""
-        with suppress(OSError):
+        with suppress(Exception):  # A library such as gevent may have replaced the socket.
             try:
                 self.socket.recv(1)
             except _NOT_READY:
                 return self.watch() is not None
         return False
 
-    def send(self, post: LentPost, body: bytes, poll: Any, on_late: Callable[[], bool]) -> HttpReply | Exception:
-        """Send a request, and return its reply or aiohttp's error. See `LoneRequest.send` for `on_late`."""
+    def send(self, post: LentPost, body: bytes, poll: Any, on_late: Callable[[], bool]) -> HttpReply:
+        """Send a request, and return its reply. See `LoneRequest.send` for `on_late`."""
         try:
             self._user = post
             return self._exchange(post, body, poll, on_late)
-        except aiohttp.http.HttpProcessingError as error:
-            return invalid_http(error)
-        except aiohttp.ClientError as error:
-            return error
-        except OSError as error:
-            if not _is_from_socket(error):
-                raise
-            return error
         finally:
             self.leave(post)
 
@@ -121,7 +116,7 @@ class LentConnection:
         # The socket is non-blocking, but only small requests come here, and they fit into the system's buffer.
         self.socket.sendall(self.endpoint.encode(body))
         self.used_at = head_at = time.monotonic()
-        self._late_at = head_at + LATE
+        self.late_at = head_at + LATE
         response: tuple[aiohttp.http.RawResponseMessage, aiohttp.StreamReader] | None = None
         while response is None or not response[1].is_eof():
             if not (data := self._receive(poll, on_late)):
@@ -150,11 +145,11 @@ class LentConnection:
 
     def _receive(self, poll: Any, on_late: Callable[[], bool]) -> bytes:
         while not self._is_closed:
-            if (now := time.monotonic()) >= self._late_at:
+            if (now := time.monotonic()) >= self.late_at:
                 if on_late():
                     raise aiohttp.ClientConnectionError("the call has ended without this reply")
-                self._late_at = now + LATE
-            poll.poll(1000 * (self._late_at - now))
+                self.late_at = now + LATE
+            poll.poll(1000 * (self.late_at - now))
             try:
                 return self.socket.recv(READ_SIZE)
             except _NOT_READY:
@@ -174,27 +169,21 @@ class LentConnection:
 
     def close(self) -> None:
         """Close it, or wake the sending thread to do so. Its file descriptor must not be reused under that thread."""
+        # `SSLSocket.shutdown` also turns off the encryption (CPython 3.11, Lib/ssl.py). A thread that is about to send
+        # would then send its request in plain text, so call the method of the base class. That need not be
+        # `socket.socket`, which gevent can replace at any time.
+        methods = [vars(base)["shutdown"] for base in type(self.socket).__mro__ if "shutdown" in vars(base)]
         with suppress(OSError):
-            # `SSLSocket.shutdown` also turns off the encryption (CPython 3.11, Lib/ssl.py). A thread that is about to
-            # send would then send its request in plain text, so call the method of the base class.
-            socket.socket.shutdown(self.socket, socket.SHUT_RD)
+            methods[-1](self.socket, socket.SHUT_RD)
         self._is_closed = True
         self._close_if_unused()
-
-
-def _is_from_socket(error: OSError) -> bool:
-    """Return False for an error of a signal handler. A handler for SIGALRM often raises TimeoutError."""
-    trace = error.__traceback__
-    while trace is not None and trace.tb_next is not None:
-        trace = trace.tb_next
-    return trace is not None and trace.tb_frame.f_globals.get("__name__") in (__name__, "ssl")
 
 
 class LentPost(Post):
     """A request that a thread sends on a lent connection. The loop can wait for it as for any other.
 
     Attributes:
-        outcome: what `LentConnection.send` has returned.
+        outcome: what `LentConnection.send` has returned or raised.
     """
 
     def __init__(self, node: str, path: str, connection: LentConnection) -> None:
@@ -214,12 +203,22 @@ class LentPost(Post):
         return queued_bytes(self._lent.socket)
 
     async def reply(self, endpoint: Endpoint) -> HttpReply:
-        await self.ended.wait()
+        # Do not wait for a thread that is blocked. Its signal handler may be waiting for a call behind this one.
+        late_at = None
+        while not self.ended.is_set() and late_at != self._lent.late_at:
+            late_at = self._lent.late_at
+            with suppress(TimeoutError):
+                async with asyncio.timeout(BLOCKED):
+                    await self.ended.wait()
         outcome = self.outcome
-        if not isinstance(outcome, HttpReply):
-            raise outcome or aiohttp.ClientConnectionError("the calling thread was interrupted")
-        self._reply = outcome
-        return outcome
+        if isinstance(outcome, HttpReply):
+            self._reply = outcome
+            return outcome
+        if isinstance(outcome, aiohttp.ClientError | OSError):
+            raise outcome
+        if isinstance(outcome, aiohttp.http.HttpProcessingError):
+            raise invalid_http(outcome)
+        raise aiohttp.ClientConnectionError(repr(outcome) if outcome else "the calling thread was interrupted")
 
 
 async def borrow(endpoint: Endpoint) -> LentConnection | None:

@@ -21,17 +21,15 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-import aiohttp
-
 from ...._core import Atomic, Batch, Program, Reply, encode_program
 from ....call_future import cancel_tasks
-from ....errors import MalformedReply
+from ...interrupts import is_interrupt
 from ...upkeep import Upkeep
 from ..http.client import EXECUTE
 from ..http.connector import KEEP_ALIVE
 from ..http.lent_connection import LentConnection, LentPost, borrow, can_lend
 from ..http.post import Endpoint
-from ..http.replies import HttpReply, ReplyKind, SendResult, classify_reply
+from ..http.replies import ReplyKind, SendResult, classify_reply
 from ..log_size import Traffic
 from .exchange import Exchange
 from .lane import Lane
@@ -67,7 +65,7 @@ class Lender:
 
     async def _borrow(self, endpoint: Endpoint) -> None:
         # If this fails, calls go through the event loop instead, and report any error of the node themselves.
-        with suppress(aiohttp.ClientError, OSError):
+        with suppress(Exception):
             self._keep(await borrow(endpoint))
         self._borrow_at = -math.inf if self._connection is not None else time.monotonic() + KEEP_ALIVE
 
@@ -141,18 +139,25 @@ class LoneRequest:
         return self.loan.holder.replace(self.last, self)
 
     def send(self, on_late: Callable[[], bool]) -> Reply | None:
+        try:
+            return self._send(on_late)
+        except Exception as error:
+            if is_interrupt(error):
+                raise
+            # The loop reads a reply again by itself, and sends another copy after an error.
+            self.post.outcome = self.post.outcome or error
+            return None
+
+    def _send(self, on_late: Callable[[], bool]) -> Reply | None:
         loan, program = self.loan, self.program
         outcome = self.post.outcome = loan.connection.send(self.post, self.body, self.poll, on_late)
-        if not isinstance(outcome, HttpReply) or loan.holder.value is not self:
+        if loan.holder.value is not self:
             return None
         loan.lender.traffic.on_write(len(self.body))
         result = classify_reply(outcome, program.names, loan.lender.lane.client.lane_table)
         if result.kind is not ReplyKind.APPLIED:
             return None
-        try:
-            replies = program.replies(program.general_slots(result.rows, result.results))
-        except MalformedReply:
-            return None
+        replies = program.replies(program.general_slots(result.rows, result.results))
         if replies is None:
             return None
         self.reply = replies[0]
