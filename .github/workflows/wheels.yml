@@ -90,4 +90,4 @@ jobs:
       - if: runner.os == 'Linux'
         run: |
           bash .ci/env .venv "$(echo wheelhouse/*cp315*manylinux*.whl)[cli,schedules]" --group wheel-tests
-          .venv/bin/python -m pytest -q -n auto --dist worksteal -m wheel tests/unit tests/contract
+          .venv/bin/python -m pytest -q -n auto --dist worksteal -m wheel tests/unit tests/contract tests/fault/test_lone_faults.py tests/fault/test_lone_signals.py

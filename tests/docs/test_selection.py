@@ -4,11 +4,12 @@ import os
 import re
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
 
-from tests.support.tiers import ALSO_QUICK, WHEEL, matcher
+from tests.support.tiers import ALSO_QUICK, SHORT_WAY, WHEEL, matcher
 
 ROOT = Path(__file__).parents[2]
 PROOFS = (ROOT / "docs" / "internals" / "proofs.md").read_text(encoding="utf-8")
@@ -79,6 +80,14 @@ def test_the_quick_tier_has_the_rules_of_order_on_a_real_node() -> None:
 def test_each_module_that_a_wheel_runs_exists() -> None:
     modules = [*ROOT.glob("tests/unit/*.py"), *ROOT.glob("tests/contract/*.py")]
     assert [pattern for pattern in WHEEL if not any(module.match(pattern) for module in modules)] == []
+
+
+@pytest.mark.slow
+def test_a_wheel_runs_faults_on_the_short_way_without_rqlited() -> None:
+    command = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["cibuildwheel"]["test-command"]
+    paths = [word for word in command.split() if word.startswith("tests/fault/")]
+    lines = collect(ROOT, "-m", "wheel and not cluster", *paths, rqlited="no-such-program").stdout.splitlines()
+    assert paths and [pattern for pattern in SHORT_WAY if not any(map(matcher(pattern), lines))] == []
 
 
 def test_nothing_imports_from_a_test_module_or_a_conftest() -> None:

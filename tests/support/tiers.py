@@ -45,13 +45,24 @@ WHEEL_MODULES = {
     "the demo": "demo",
 }
 WHEEL = [f"*/test_{name}.py" for names in WHEEL_MODULES.values() for name in names.split()]
+# On the short way, the calling thread uses sockets, `poll` and signals itself.
+SHORT_WAY = (
+    "fault/test_lone_faults.py::test_each_fault_meets_each_call",
+    "fault/test_lone_faults.py::test_an_idle_connection_is_closed_before_each_call",
+    "fault/test_lone_faults.py::test_a_large_reply",
+    "fault/test_lone_faults.py::test_faults_over_tls",
+    "fault/test_lone_signals.py::test_ctrl_c_while_the_caller_waits[*publish",
+    "fault/test_lone_signals.py::test_an_error_of_a_signal_handler",
+    "fault/test_lone_signals.py::test_a_signal_handler_waits_for",
+    "fault/test_lone_signals.py::test_a_signal_handler_settles_and_closes",
+)
 
 
 def matcher(*patterns):
     return re.compile("|".join(re.escape(f"tests/{pattern}").replace(r"\*", ".*") for pattern in patterns)).match
 
 
-is_also_quick, is_for_wheels = matcher(*ALSO_QUICK), matcher(*WHEEL)
+is_also_quick, is_for_wheels, is_for_short_way = matcher(*ALSO_QUICK), matcher(*WHEEL), matcher(*SHORT_WAY)
 
 
 def tiers_of(test):
@@ -66,5 +77,6 @@ def tiers_of(test):
             yield "quick"
     elif marks.isdisjoint({"slow", "cluster"}) and place <= {"embedded", "sync", "async"}:
         yield "quick"
-    if test.nodeid.startswith(("tests/unit/", "tests/contract/")) and is_for_wheels(test.nodeid):
+    is_basic = test.nodeid.startswith(("tests/unit/", "tests/contract/"))
+    if (is_basic and is_for_wheels(test.nodeid)) or is_for_short_way(test.nodeid):
         yield "wheel"
