@@ -18,7 +18,14 @@ from tests.support.views import queue_name
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform == "win32", reason="sends signals")]
 
 JOBS = """
-import os, rqfast
+import atexit, os, rqfast
+def once(name):
+    assert name not in vars(rqfast), f"{name} has run before in this process"
+    setattr(rqfast, name, True)
+once("the module")
+atexit.register(print, "the exit hook ran")
+assert "IS_SET_UP" not in os.environ
+os.environ["IS_SET_UP"] = "1"
 URL, OPTIONS = os.environ["SHOP_URL"], dict(queue=os.environ["SHOP_QUEUE"], connect_retries=1, discover=False)
 worker = rqfast.Worker(URL, max_poll=0.05, **OPTIONS)
 @worker.subscriber(max_attempts=9, dead_letter=True)
@@ -29,12 +36,13 @@ def note(event: str):
 # What needs the database first.
 STARTS = {
     "worker": "",
-    "module": "queue = rqfast.connect(URL, **OPTIONS)",
+    "module": "os.chdir('tmp'); queue = rqfast.connect(URL, **OPTIONS); os.chdir('..')",
     "hook": """
 worker = rqfast.Worker("other.db")
 worker.subscriber()(note)
 @worker.on_startup
 async def fetch(db):
+    once("the hook")
     async with rqfast.connect_async(URL, **OPTIONS) as queue:
         await worker.publish("g", (await queue.peek("g"))[0].event)
 """,
@@ -82,6 +90,9 @@ def test_an_outage_at_the_start(one_node, folder, start, processes):
             wait(folder, "the message", lambda: ["one"] in done(folder))
             process.terminate()
             assert process.wait(SECONDS) == 0
+    # The process only starts again if the user's code has failed.
+    exits = (folder / "work.log").read_text().count("the exit hook ran")
+    assert exits == 1 if (start, processes) == ("worker", 1) else exits > 3
 
 
 @pytest.mark.cluster("one node")
@@ -109,6 +120,22 @@ def test_a_signal_ends_the_wait(folder, processes):
         process.terminate()
         assert process.wait(SECONDS) == 0
     assert processes == "2" or "It never reached the database." in (folder / "work.log").read_text()
+
+
+def test_a_signal_prevents_the_restart(folder):
+    with working(folder, STARTS["module"], NOWHERE, "shop") as process:
+        wait_for_lines(folder, process, "cannot start yet", 1)
+        process.terminate()
+        # If the pause is over, the new process dies of the signal, as any that is still starting.
+        assert process.wait(SECONDS) in (0, -signal.SIGTERM)
+
+
+def test_a_script_that_makes_up_the_arguments_does_not_run_again(folder):
+    (folder / "jobs.py").write_text(JOBS + STARTS["module"])
+    script = "import sys, rqfast.cli; sys.argv[1:] = 'work', 'jobs:worker'; sys.exit(rqfast.cli.main())"
+    env = environment(folder) | {"SHOP_URL": NOWHERE, "SHOP_QUEUE": "shop"}
+    ran = subprocess.run([sys.executable, "-c", script], env=env, capture_output=True, text=True, timeout=SECONDS)
+    assert ran.returncode == 2 and "connection refused" in ran.stderr
 
 
 @pytest.mark.parametrize("processes", ["1", "2"])

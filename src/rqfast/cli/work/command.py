@@ -113,7 +113,7 @@ def work(
     _prepare(worker, default_log, retries, parent)
     run = partial(worker.run, burst=True) if burst else worker.run
     try:
-        counts = retries.run(partial(_on_its_queue, worker, queue, run)) or Counts()
+        counts = retries.run(partial(_on_its_queue, worker, queue, run), lambda: worker.connected) or Counts()
     except QueueMissing as error:
         raise InvalidUsage(f"{error}; {ADVICE_OR_CREATE}") from error
     _report(counts, worker, json, supervised)

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import logging
+import os
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
@@ -12,6 +15,7 @@ import typer
 
 from ...worker.lifecycle.signals import stop_on_signals
 from ...worker.outages import MAX_BACKOFF, OUTAGES, comes_from_outage
+from ..common.exit_codes import UNAVAILABLE
 from .supervisor import NO_DATABASE
 
 log = logging.getLogger("rqfast.work")
@@ -20,42 +24,64 @@ T = TypeVar("T")
 
 
 class StartRetries:
-    """Repeats the import of the user's module, or the start of its worker.
+    """Repeats the start of a worker. Create it before the import of the user's module.
+
+    The user's module and hooks run only once in a process. A second run would find their clients closed, or double
+    their threads. So a start that fails in them, or after them, is repeated in a new process.
 
     Args:
         is_wanted: False in a burst, and once the worker has started.
-        is_supervised: Exit instead, because a new process has nothing left over from the failed start.
+        is_supervised: Exit after each failure. The supervisor starts the new process.
     """
 
     def __init__(self, is_wanted: bool, is_supervised: bool) -> None:
         self.is_wanted: bool = is_wanted
         self._is_supervised = is_supervised
-        self._is_stopped = False
+        self._is_stopped = self._must_restart = False
+        self._can_restart = is_supervised
+        # Windows cannot replace a process. A program that has made up the arguments may do other things too.
+        is_replaceable = os.name == "posix" and sys.argv[1:] == sys.orig_argv[1 - len(sys.argv) :]
+        if is_wanted and is_replaceable and not is_supervised:
+            with suppress(FileNotFoundError):  # The working folder is gone.
+                # The exit hooks of the user's module are registered later, so they run before this one.
+                atexit.register(self._restart, os.getcwd(), dict(os.environ))
+                self._can_restart = True
 
     def on_signal(self, stop: Callable[[], None]) -> None:
         self._is_stopped = True
         stop()
 
-    def run(self, start: Callable[[], T]) -> T | None:
+    def run(self, start: Callable[[], T], has_called_user: Callable[[], bool] = lambda: True) -> T | None:
         """Call `start` until the database answers. Return None if a signal comes first."""
         while not self._is_stopped:
             try:
                 return start()
             except Exception as error:
-                if not (self.is_wanted and comes_from_outage(error)):
+                can_retry = self._can_restart or not has_called_user()
+                if not (self.is_wanted and can_retry and comes_from_outage(error)):
                     raise
-                log.warning("cannot start yet, retrying: %s", _outage_of(error))
+                asyncio.run(self._pause(error))
             if self._is_supervised:
                 raise typer.Exit(NO_DATABASE)
-            if not self._is_stopped:
-                asyncio.run(self._pause())
+            if has_called_user() and not self._is_stopped:
+                self._must_restart = True
+                raise typer.Exit(UNAVAILABLE)
         return None
 
-    async def _pause(self) -> None:
+    def _restart(self, folder: str, environment: dict[str, str]) -> None:
+        if self._must_restart:
+            logging.shutdown()
+            sys.stdout.flush()
+            os.chdir(folder)
+            os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
+
+    async def _pause(self, error: Exception) -> None:
         signalled = asyncio.Event()
         with stop_on_signals(asyncio.get_running_loop(), signalled.set), suppress(TimeoutError):
-            await asyncio.wait_for(signalled.wait(), MAX_BACKOFF)
-        self._is_stopped = signalled.is_set()
+            log.warning("cannot start yet, retrying: %s", _outage_of(error))
+            if not (self._is_stopped or self._is_supervised):
+                await asyncio.wait_for(signalled.wait(), MAX_BACKOFF)
+        self._is_stopped |= signalled.is_set()
 
 
 def _outage_of(error: BaseException) -> BaseException:
