@@ -149,11 +149,22 @@ def give_up_once(error: Exception, number: int, frame: object) -> None:
     raise error
 
 
-@pytest.mark.parametrize(
-    "handler",
-    [give_up, give_up_without_arguments, partial(give_up_once, ConnectionResetError(104, "of the handler"))],
-    ids=["timeout", "aiohttp", "reset"],
-)
+class Deadline:
+    def __call__(self, number: int, frame: object) -> None:
+        del number, frame
+        raise OSError("of the handler")
+
+
+HANDLERS = {
+    "timeout": give_up,
+    "aiohttp": give_up_without_arguments,
+    "reset": partial(give_up_once, ConnectionResetError(104, "of the handler")),
+    "partial": partial(give_up_without_arguments),
+    "object": Deadline(),
+}
+
+
+@pytest.mark.parametrize("handler", HANDLERS.values(), ids=HANDLERS)
 def test_an_error_of_a_signal_handler_is_not_taken_for_that_of_the_socket(blocking: FaultyQueue, handler: Any) -> None:
     q, view = blocking, blocking.open()
     before = signal.getsignal(signal.SIGUSR1)
@@ -171,14 +182,20 @@ def test_an_error_of_a_signal_handler_is_not_taken_for_that_of_the_socket(blocki
         signal.signal(signal.SIGUSR1, before)
 
 
-def test_nor_is_an_error_that_another_thread_raises_in_this_one(blocking: FaultyQueue) -> None:
+class JobTimeout(Exception):
+    def __init__(self) -> None:
+        super().__init__("the job took too long")
+
+
+@pytest.mark.parametrize("kind", [BrokenPipeError, JobTimeout])
+def test_nor_is_an_error_that_another_thread_raises_in_this_one(blocking: FaultyQueue, kind: type[Exception]) -> None:
     q, view = blocking, blocking.open()
-    arguments = ctypes.c_ulong(threading.get_ident()), ctypes.py_object(BrokenPipeError)
+    arguments = ctypes.c_ulong(threading.get_ident()), ctypes.py_object(kind)
     for watched in trials():
         prepared(q, view, LONE["publish"])
         rule = q.proxy.delay(reply=True, count=None)
         in_thread(lambda rule=rule: rule.wait() and ctypes.pythonapi.PyThreadState_SetAsyncExc(*arguments))
-        with pytest.raises(BrokenPipeError):
+        with pytest.raises(kind):
             watched(view.publish, GROUP, "new")
         removed([rule])
         assert state_of(q, warm_up(view)) == STATES["publish"][1]

@@ -6,6 +6,8 @@ import dis
 import inspect
 import signal
 import traceback
+from contextlib import suppress
+from functools import partial
 from types import FrameType
 
 
@@ -14,9 +16,15 @@ def is_interrupt(error: Exception) -> bool:
 
     Its class says nothing, because a handler for SIGALRM often raises the TimeoutError that a socket raises too.
     """
-    handlers = {getattr(signal.getsignal(number), "__code__", None) for number in signal.valid_signals()}
+    handlers = {_code_of(signal.getsignal(number)) for number in signal.valid_signals()}
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     return any(frame.f_code in handlers or _takes_frame(frame) for frame in frames) or _is_from_other_thread(error)
+
+
+def _code_of(handler: object) -> object:
+    if isinstance(handler, partial):
+        return _code_of(handler.func)
+    return getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None)
 
 
 def _takes_frame(frame: FrameType) -> bool:
@@ -27,9 +35,12 @@ def _takes_frame(frame: FrameType) -> bool:
 
 
 def _is_from_other_thread(error: Exception) -> bool:
-    """`PyThreadState_SetAsyncExc` takes only a class. Its exception has no arguments, and no `raise` statement."""
+    """`PyThreadState_SetAsyncExc` takes only a class. It calls that without arguments, and no `raise` runs."""
     trace = error.__traceback__
     while trace is not None and trace.tb_next is not None:
         trace = trace.tb_next
     instruction = b"" if trace is None else trace.tb_frame.f_code.co_code[trace.tb_lasti : trace.tb_lasti + 1]
-    return not error.args and dis.opmap["RAISE_VARARGS"] not in instruction
+    # The class may fill in a message by itself, as that of RQ does. Or it may need arguments.
+    with suppress(Exception):
+        return dis.opmap["RAISE_VARARGS"] not in instruction and error.args == type(error)().args
+    return False
