@@ -58,6 +58,10 @@ def test_a_script_that_adds_rqfast_to_the_path_as_an_archive_does(folder):
     check_hub(log)
 
 
+def test_a_script_under_a_debugger_that_has_emptied_main(folder):
+    check_hub(work(folder, "del __spec__"))
+
+
 def test_a_script_that_declares_its_own_worker(folder):
     check_hub(work(folder, JOBS, "__main__:worker"))
 

@@ -120,7 +120,7 @@ def _describe_program() -> dict[str, Any]:
         "argv": list(map(str, sys.argv)),
         "orig_argv": sys.orig_argv,
         "file": getattr(main, "__file__", None),
-        "module": getattr(main.__spec__, "name", None),
+        "module": getattr(getattr(main, "__spec__", None), "name", None),
     }
 
 
