@@ -89,6 +89,11 @@ def test_log_level_applies_to_the_lines_of_the_handler(folder, setup):
     assert ("order shipped" in work(folder, setup, "--log-level", "error")[0]) == ("level=" in setup)
 
 
+def test_a_module_can_change_the_handler_that_its_first_line_has_added(folder):
+    setup = "logging.info('loading'); logging.root.handlers[0].setFormatter(logging.Formatter('>> %(message)s'))"
+    assert work(folder, setup)[0].count(">> order shipped") == 1
+
+
 def test_a_level_of_the_module_stays(folder):
     assert "shop: order read" in work(folder, "logging.getLogger().setLevel('DEBUG')")[0]
 

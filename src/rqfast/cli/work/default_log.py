@@ -26,7 +26,8 @@ class DefaultLog(ExitStack):
         super().__init__()
         self._level, self._is_chosen = logging.getLevelNamesMapping()[level.upper()], is_chosen
         self._handler = stderr_handler()
-        for name, value in (("lastResort", self._handler), ("basicConfig", _only_for_users(logging.basicConfig))):
+        self._has_started = False
+        for name, value in (("lastResort", self._handler), ("basicConfig", self._only_for_users(logging.basicConfig))):
             self.callback(setattr, logging, name, getattr(logging, name))
             setattr(logging, name, value)
         # Set it before the import, because a module that chooses WARNING leaves no trace of that. A script that has
@@ -43,13 +44,31 @@ class DefaultLog(ExitStack):
         elif self._is_chosen:
             self._set_level(root, self._level)
         if root.handlers:  # A NullHandler turns off the last resort.
-            self.after_start()
+            self._add_handler()
         # `dictConfig` disables the loggers that exist. Ours exist only because the command imported rqfast first.
         if logging.getLogger("rqfast.work").disabled:
             for name in ("rqfast", "rqfast.work", "rqfast.worker"):
                 logging.getLogger(name).disabled = False
 
     def after_start(self) -> None:
+        """Settle the log. From now on, a call of `basicConfig` changes nothing."""
+        self._has_started = True
+        self._add_handler()
+
+    def _only_for_users(self, basic_config: Callable[..., None]) -> Callable[..., None]:
+        """Add our handler for the call of `basicConfig` that `logging.info` makes. It is no set-up of the user."""
+
+        @wraps(basic_config)
+        def call(**options: Any) -> None:
+            if sys._getframe(1).f_globals is vars(logging):
+                return self._add_handler()
+            if not self._has_started and logging.root.handlers == [self._handler]:
+                logging.root.removeHandler(self._handler)
+            return basic_config(**options)
+
+        return call
+
+    def _add_handler(self) -> None:
         """Add the handler to the root logger, so that it also gets the lines of loggers that have a handler."""
         if not self._has_users_handler():
             self._handler.addFilter(self._is_unwritten)
@@ -72,17 +91,6 @@ class DefaultLog(ExitStack):
             and one.filter(record)
             for one in _handlers_below_root(record.name)
         )
-
-
-def _only_for_users(basic_config: Callable[..., None]) -> Callable[..., None]:
-    """Ignore the calls of `basicConfig` that `logging.info` and its like make. They are no set-up of the user."""
-
-    @wraps(basic_config)
-    def call(**options: Any) -> None:
-        if sys._getframe(1).f_globals is not vars(logging):
-            basic_config(**options)
-
-    return call
 
 
 def _handlers_below_root(name: str) -> Iterator[logging.Handler]:
