@@ -40,7 +40,10 @@ def _is_from_other_thread(error: Exception) -> bool:
     while trace is not None and trace.tb_next is not None:
         trace = trace.tb_next
     instruction = b"" if trace is None else trace.tb_frame.f_code.co_code[trace.tb_lasti : trace.tb_lasti + 1]
+    # The parser of aiohttp is compiled, so its errors have no `raise` either.
+    if dis.opmap["RAISE_VARARGS"] in instruction or type(error).__module__.startswith("aiohttp."):
+        return False
     # The class may fill in a message by itself, as that of RQ does. Or it may need arguments.
     with suppress(Exception):
-        return dis.opmap["RAISE_VARARGS"] not in instruction and error.args == type(error)().args
+        return len(error.args) == len(type(error)().args)
     return False
