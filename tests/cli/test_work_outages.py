@@ -50,9 +50,9 @@ async def fetch(db):
 
 
 @contextmanager
-def working(folder, code, url, queue, *options):
+def working(folder, code, url, queue, *options, start=COMMAND):
     (folder / "jobs.py").write_text(JOBS + code)
-    command = [*COMMAND, "work", "jobs:worker", "--create", *options]
+    command = [*start, "work", "jobs:worker", "--create", *options]
     env = environment(folder) | {"SHOP_URL": url, "SHOP_QUEUE": queue}
     with (
         (folder / "work.log").open("w") as log,
@@ -128,6 +128,14 @@ def test_a_signal_prevents_the_restart(folder):
         process.terminate()
         # If the pause is over, the new process dies of the signal, as any that is still starting.
         assert process.wait(SECONDS) in (0, -signal.SIGTERM)
+
+
+def test_the_exit_hooks_of_a_script_run_once_before_each_restart(folder):
+    lock = repr(str(folder / "lock"))
+    script = f"import atexit, os, rqfast.cli; os.mkdir({lock}); atexit.register(os.rmdir, {lock}); rqfast.cli.main()"
+    with working(folder, STARTS["module"], NOWHERE, "shop", start=(sys.executable, "-c", script)) as process:
+        wait_for_failed_starts(folder, process, 1)
+    assert "Traceback" not in (folder / "work.log").read_text()
 
 
 def test_a_script_that_makes_up_the_arguments_does_not_run_again(folder):

@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class StartRetries:
-    """Repeats the start of a worker. Create it before the import of the user's module.
+    """Repeats the start of a worker.
 
     The user's module and hooks run only once in a process. A second run would find their clients closed, or double
     their threads. So a start that fails in them, or after them, is repeated in a new process.
@@ -37,15 +37,13 @@ class StartRetries:
     def __init__(self, is_wanted: bool, is_supervised: bool) -> None:
         self.is_wanted: bool = is_wanted
         self._is_supervised = is_supervised
-        self._is_stopped = self._must_restart = False
-        self._can_restart = is_supervised
+        self._is_stopped = False
+        # The user's module may change these. None means that this process cannot replace itself.
+        self._origin: tuple[str, dict[str, str]] | None = None
         # Windows cannot replace a process. A program that has made up the arguments may do other things too.
-        is_replaceable = os.name == "posix" and sys.argv[1:] == sys.orig_argv[1 - len(sys.argv) :]
-        if is_wanted and is_replaceable and not is_supervised:
+        if os.name == "posix" and sys.argv[1:] == sys.orig_argv[1 - len(sys.argv) :]:
             with suppress(FileNotFoundError):  # The working folder is gone.
-                # The exit hooks of the user's module are registered later, so they run before this one.
-                atexit.register(self._restart, os.getcwd(), dict(os.environ))
-                self._can_restart = True
+                self._origin = os.getcwd(), dict(os.environ)
 
     def on_signal(self, stop: Callable[[], None]) -> None:
         self._is_stopped = True
@@ -57,23 +55,16 @@ class StartRetries:
             try:
                 return start()
             except Exception as error:
-                can_retry = self._can_restart or not has_called_user()
+                can_retry = self._is_supervised or self._origin is not None or not has_called_user()
                 if not (self.is_wanted and can_retry and comes_from_outage(error)):
                     raise
                 asyncio.run(self._pause(error))
             if self._is_supervised:
                 raise typer.Exit(NO_DATABASE)
-            if has_called_user() and not self._is_stopped:
-                self._must_restart = True
+            if self._origin is not None and has_called_user() and not self._is_stopped:
+                atexit.register(_restart, *self._origin)
                 raise typer.Exit(UNAVAILABLE)
         return None
-
-    def _restart(self, folder: str, environment: dict[str, str]) -> None:
-        if self._must_restart:
-            logging.shutdown()
-            sys.stdout.flush()
-            os.chdir(folder)
-            os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
 
     async def _pause(self, error: Exception) -> None:
         signalled = asyncio.Event()
@@ -82,6 +73,15 @@ class StartRetries:
             if not (self._is_stopped or self._is_supervised):
                 await asyncio.wait_for(signalled.wait(), MAX_BACKOFF)
         self._is_stopped |= signalled.is_set()
+
+
+def _restart(folder: str, environment: dict[str, str]) -> None:
+    """Replace this process while it exits. This is the newest exit hook, so all the others have yet to run."""
+    atexit.unregister(_restart)
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    os.chdir(folder)
+    os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
 
 
 def _outage_of(error: BaseException) -> BaseException:
