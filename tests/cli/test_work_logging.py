@@ -89,9 +89,27 @@ def test_log_level_applies_to_the_lines_of_the_handler(folder, setup):
     assert ("order shipped" in work(folder, setup, "--log-level", "error")[0]) == ("level=" in setup)
 
 
-def test_a_module_can_change_the_handler_that_its_first_line_has_added(folder):
+BEHIND_A_QUEUE = """
+import atexit, logging.handlers, queue
+listener = logging.handlers.QueueListener(queue.Queue(), *logging.root.handlers)
+logging.root.handlers = [logging.handlers.QueueHandler(listener.queue)]
+listener.start()
+atexit.register(listener.stop)
+"""
+
+
+@pytest.mark.parametrize(
+    "more",
+    ["", "logging.root.addHandler(logging.FileHandler('app.log'))", BEHIND_A_QUEUE],
+    ids=["only", "file", "queue"],
+)
+def test_a_module_can_use_the_handler_that_its_first_line_has_added(folder, more):
     setup = "logging.info('loading'); logging.root.handlers[0].setFormatter(logging.Formatter('>> %(message)s'))"
-    assert work(folder, setup)[0].count(">> order shipped") == 1
+    assert work(folder, f"{setup}\n{more}")[0].count(">> order shipped") == 1
+
+
+def test_a_handler_after_the_first_line_doubles_none(folder):
+    assert work(folder, f"logging.info('loading'); logging.root.{TO_STDOUT}")[0].count("order shipped") == 1
 
 
 def test_a_level_of_the_module_stays(folder):

@@ -26,7 +26,7 @@ class DefaultLog(ExitStack):
         super().__init__()
         self._level, self._is_chosen = logging.getLevelNamesMapping()[level.upper()], is_chosen
         self._handler = stderr_handler()
-        self._has_started = False
+        self._has_started = self._is_implied = False
         for name, value in (("lastResort", self._handler), ("basicConfig", self._only_for_users(logging.basicConfig))):
             self.callback(setattr, logging, name, getattr(logging, name))
             setattr(logging, name, value)
@@ -61,6 +61,7 @@ class DefaultLog(ExitStack):
         @wraps(basic_config)
         def call(**options: Any) -> None:
             if sys._getframe(1).f_globals is vars(logging):
+                self._is_implied = True
                 return self._add_handler()
             if not self._has_started and logging.root.handlers == [self._handler]:
                 logging.root.removeHandler(self._handler)
@@ -83,18 +84,22 @@ class DefaultLog(ExitStack):
         return any(one is not self._handler and type(one) is not logging.NullHandler for one in logging.root.handlers)
 
     def _is_unwritten(self, record: logging.LogRecord) -> bool:
-        """Return whether no handler of the user replaces ours: one of the root logger, or one for the terminal."""
-        return not self._has_users_handler() and not any(
-            isinstance(one, logging.StreamHandler)
+        """Return whether no handler of the user replaces ours: one of the root logger, or one for the terminal.
+
+        If `logging.info` has added ours, the module may count on it, as on the one that it would get in a script.
+        """
+        return (self._is_implied or not self._has_users_handler()) and not any(
+            one is not self._handler
+            and isinstance(one, logging.StreamHandler)
             and not isinstance(one, logging.FileHandler)
             and record.levelno >= one.level
             and one.filter(record)
-            for one in _handlers_below_root(record.name)
+            for one in _handlers_of(record.name)
         )
 
 
-def _handlers_below_root(name: str) -> Iterator[logging.Handler]:
-    logger = logging.getLogger(name)
-    while logger.parent is not None:
+def _handlers_of(name: str) -> Iterator[logging.Handler]:
+    logger: logging.Logger | None = logging.getLogger(name)
+    while logger is not None:
         yield from logger.handlers
         logger = logger.parent
