@@ -72,5 +72,5 @@ REPEATED = {
 }
 ENDLESS = {"endless, 20 bytes a second": partial(_trickle, 20), "endless, 4 KB a second": partial(_trickle, 4000)}
 RANDOM_FAULTS = FORGOTTEN | MOVED | TWO_ADDRESSES | STOPPED | REPEATED | ENDLESS | {"cut": _cut}
-# A client only gets over this one with several addresses and without discovery.
+# A client only recovers from this one with several addresses and without discovery.
 FAULTS = RANDOM_FAULTS | {"its node is silent": _silence_nodes_in_use}

@@ -1,4 +1,4 @@
-"""Tells an exception that was raised into a thread from one of the code that it was running."""
+"""Recognizes exceptions that come from outside the running code: from a signal handler or another thread."""
 
 from __future__ import annotations
 

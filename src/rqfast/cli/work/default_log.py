@@ -26,8 +26,9 @@ class DefaultLog(ExitStack):
         super().__init__()
         self._level, self._is_chosen = logging.getLevelNamesMapping()[level.upper()], is_chosen
         self._handler = stderr_handler()
-        self._has_started = self._is_implied = False
-        for name, value in (("lastResort", self._handler), ("basicConfig", self._only_for_users(logging.basicConfig))):
+        self._has_started = self._has_logged_early = False
+        basic_config = self._wrap_basic_config(logging.basicConfig)
+        for name, value in (("lastResort", self._handler), ("basicConfig", basic_config)):
             self.callback(setattr, logging, name, getattr(logging, name))
             setattr(logging, name, value)
         # Set it before the import, because a module that chooses WARNING leaves no trace of that. A script that has
@@ -51,17 +52,17 @@ class DefaultLog(ExitStack):
                 logging.getLogger(name).disabled = False
 
     def after_start(self) -> None:
-        """Settle the log. From now on, a call of `basicConfig` changes nothing."""
+        """Add our handler, unless the module has its own. A later `basicConfig` no longer replaces it."""
         self._has_started = True
         self._add_handler()
 
-    def _only_for_users(self, basic_config: Callable[..., None]) -> Callable[..., None]:
-        """Add our handler for the call of `basicConfig` that `logging.info` makes. It is no set-up of the user."""
+    def _wrap_basic_config(self, basic_config: Callable[..., None]) -> Callable[..., None]:
+        """Return a `basicConfig` that adds our handler if `logging.info` calls it. The user's call replaces that."""
 
         @wraps(basic_config)
         def call(**options: Any) -> None:
             if sys._getframe(1).f_globals is vars(logging):
-                self._is_implied = True
+                self._has_logged_early = True
                 return self._add_handler()
             if not self._has_started and logging.root.handlers == [self._handler]:
                 logging.root.removeHandler(self._handler)
@@ -86,9 +87,9 @@ class DefaultLog(ExitStack):
     def _is_unwritten(self, record: logging.LogRecord) -> bool:
         """Return whether no handler of the user replaces ours: one of the root logger, or one for the terminal.
 
-        If `logging.info` has added ours, the module may count on it, as on the one that it would get in a script.
+        If `logging.info` has added ours, only one for the terminal replaces it. The module may be using ours.
         """
-        return (self._is_implied or not self._has_users_handler()) and not any(
+        return (self._has_logged_early or not self._has_users_handler()) and not any(
             one is not self._handler
             and isinstance(one, logging.StreamHandler)
             and not isinstance(one, logging.FileHandler)

@@ -38,7 +38,8 @@ class StartRetries:
         self.is_wanted: bool = is_wanted
         self._is_supervised = is_supervised
         self._is_stopped = False
-        # The user's module may change these. None means that this process cannot replace itself.
+        # The folder and the environment, before the user's module changes them.
+        # None means that this process cannot replace itself.
         self._origin: tuple[str, dict[str, str]] | None = None
         # Windows cannot replace a process. A program that has made up the arguments may do other things too.
         if os.name == "posix" and sys.argv[1:] == sys.orig_argv[1 - len(sys.argv) :]:
@@ -49,19 +50,23 @@ class StartRetries:
         self._is_stopped = True
         stop()
 
-    def run(self, start: Callable[[], T], has_called_user: Callable[[], bool] = lambda: True) -> T | None:
-        """Call `start` until the database answers. Return None if a signal comes first."""
+    def run(self, start: Callable[[], T], has_run_user_code: Callable[[], bool] = lambda: True) -> T | None:
+        """Call `start` until the database answers. Return None if a signal comes first.
+
+        Raises:
+            typer.Exit: A new process must repeat the start.
+        """
         while not self._is_stopped:
             try:
                 return start()
             except Exception as error:
-                can_retry = self._is_supervised or self._origin is not None or not has_called_user()
+                can_retry = self._is_supervised or self._origin is not None or not has_run_user_code()
                 if not (self.is_wanted and can_retry and comes_from_outage(error)):
                     raise
                 asyncio.run(self._pause(error))
             if self._is_supervised:
                 raise typer.Exit(NO_DATABASE)
-            if self._origin is not None and has_called_user() and not self._is_stopped:
+            if self._origin is not None and has_run_user_code() and not self._is_stopped:
                 atexit.register(_restart, *self._origin)
                 raise typer.Exit(UNAVAILABLE)
         return None

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 MAX_COPIES = 4
 # Seconds without a reply before the client looks for another leader.
 SILENCE_TIMEOUT = 0.5
-# How long it can take to ask two nodes whether they are up, in seconds.
-TWO_QUESTIONS = 1.5
+# How long it can take to ask two nodes whether they are up.
+NODE_CHECK_SECONDS = 1.5
 # A transfer may pause for this many seconds, as after a lost packet, or for half of `timeout`.
 MAX_PAUSE = 2.0
 # How long one transfer or one request that is safe to repeat may take, in seconds.
@@ -149,7 +149,7 @@ class Copies:
         """Look for another node. Without discovery, stop waiting for an upload whose own node has gone silent."""
         node = self.node
         other = await find_leader(node)
-        is_long_wait = min(self._arrives_at, self.again_at) > self._now() + TWO_QUESTIONS
+        is_long_wait = min(self._arrives_at, self.again_at) > self._now() + NODE_CHECK_SECONDS
         is_guess = not self._client.cluster.discover and other != node
         # Ask the other node first. If it does not answer either, the upload may be filling a slow link.
         if other and is_guess and is_long_wait and await self._answers(other) and not await self._answers(node):
