@@ -143,7 +143,7 @@ def test_a_script_that_makes_up_the_arguments_does_not_run_again(folder):
     script = "import sys, rqfast.cli; sys.argv[1:] = 'work', 'jobs:worker'; sys.exit(rqfast.cli.main())"
     env = environment(folder) | {"SHOP_URL": NOWHERE, "SHOP_QUEUE": "shop"}
     ran = subprocess.run([sys.executable, "-c", script], env=env, capture_output=True, text=True, timeout=SECONDS)
-    assert ran.returncode == 2 and "connection refused" in ran.stderr
+    assert ran.returncode == 2 and "connection refused" in ran.stderr and "retrying" not in ran.stderr
 
 
 @pytest.mark.parametrize("processes", ["1", "2"])

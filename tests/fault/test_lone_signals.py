@@ -22,6 +22,7 @@ from tests.fault.calls import GROUP, Call, empty
 from tests.fault.faults import removed
 from tests.fault.lone import (
     LONE,
+    MAX_TRIALS,
     RETURNED,
     STATES,
     WARM,
@@ -189,16 +190,20 @@ class JobTimeout(Exception):
 
 @pytest.mark.parametrize("kind", [BrokenPipeError, JobTimeout])
 def test_nor_is_an_error_that_another_thread_raises_in_this_one(blocking: FaultyQueue, kind: type[Exception]) -> None:
+    """This does without `trials`. The error would be raised in its profiler, which looks like a signal handler."""
     q, view = blocking, blocking.open()
     arguments = ctypes.c_ulong(threading.get_ident()), ctypes.py_object(kind)
-    for watched in trials():
+    for _ in range(MAX_TRIALS):
         prepared(q, view, LONE["publish"])
         rule = q.proxy.delay(reply=True, count=None)
         in_thread(lambda rule=rule: rule.wait() and ctypes.pythonapi.PyThreadState_SetAsyncExc(*arguments))
-        with pytest.raises(kind):
-            watched(view.publish, GROUP, "new")
+        with pytest.raises(kind) as caught:
+            view.publish(GROUP, "new")
         removed([rule])
         assert state_of(q, warm_up(view)) == STATES["publish"][1]
+        if any(entry.name == "_receive" for entry in caught.traceback):
+            return
+    pytest.fail("no call took the short way")
 
 
 @pytest.mark.parametrize("is_applied", [True, False], ids=["applied", "late"])
