@@ -16,15 +16,28 @@ from . import validation
 
 LOST_LEASE_POLICIES = ("raise", "warn")
 DEDUP_SCOPES = ("queue", "group")
+MAX_WORKER_ID = 200
+
+_marks: dict[int, str] = {}
+
+
+def process_mark() -> str:
+    """Return the end of all worker ids of this process: a random part and the process id.
+
+    Host name and process id are not unique. Containers can share a host name, and each counts its processes from 1.
+    """
+    pid = os.getpid()
+    return _marks.get(pid) or _marks.setdefault(pid, f"-{os.urandom(4).hex()}-{pid}")
 
 
 @cache
-def default_worker_id() -> str:
-    """Return the default name of this process in leases: host name and process id."""
-    return f"{socket.gethostname()}-{os.getpid()}"[:200]
+def default_worker_id(prefix: str = "") -> str:
+    """Return the default name of this process in leases. A long name is cut before the mark of the process."""
+    return (prefix + socket.gethostname())[: MAX_WORKER_ID - len(process_mark())] + process_mark()
 
 
 if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_marks.clear)
     os.register_at_fork(after_in_child=default_worker_id.cache_clear)
 
 

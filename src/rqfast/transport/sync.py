@@ -401,7 +401,7 @@ class Transport(Generic[T], metaclass=TransportType):
         """Claim the first message of the group that has waited longest. Return None if no message is ready.
 
         Args:
-            worker_id: Name shown to operators. Defaults to the host name and process id.
+            worker_id: Name shown to operators. Defaults to the host name, a random part and the process id.
             visibility: How long the lease lasts, in seconds. If this process crashes, the group waits that long.
             min_priority: Claim only from groups with at least this priority.
             group_id: Claim only from this group.

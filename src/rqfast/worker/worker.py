@@ -253,8 +253,8 @@ class Worker(OldWorker, ProcessBound):
 
     @property
     def worker_id(self) -> str:
-        """The name that operators see as the holder of a message."""
-        return f"{self.name}@{default_worker_id()}"[:200]
+        """The name that operators see as the holder of a message: `NAME@HOST-RANDOM-PID`."""
+        return default_worker_id(f"{self.name}@")
 
     def use(
         self,

@@ -1,8 +1,8 @@
 """Both ends of the link between a supervisor and one of its processes.
 
 The supervisor asks for a stop through a pipe. A signal would count twice if the platform also sends one to each
-process. Through a second pipe, the process reports that its worker has started. The link leaves nothing in the
-environment or on stdin, which the programs of a handler inherit.
+process. Through a second pipe, the process reports its worker's id when that has started. The link leaves nothing
+in the environment or on stdin, which the programs of a handler inherit.
 """
 
 from __future__ import annotations
@@ -32,6 +32,8 @@ _START = (
 )
 # How long the report of a process that has ended may take to arrive, in seconds.
 REPORT_TIMEOUT = 1.0
+# A report is written and read at once. It is a dot and a worker id, which has at most 1,024 bytes.
+MAX_REPORT = 2048
 
 
 class Child(subprocess.Popen[bytes]):
@@ -41,11 +43,15 @@ class Child(subprocess.Popen[bytes]):
         arguments: The command and its arguments.
         hub: The address of a hub for its worker.
         options: Further arguments of `Popen`.
+
+    Attributes:
+        worker_id: The id of its worker once that has started. It is empty unless only this process has it.
     """
 
     def __init__(self, arguments: Sequence[str], hub: str | None = None, **options: Any) -> None:
         arguments = [*arguments, "--supervised"]
         self._has_started = False
+        self.worker_id = ""
         with ExitStack() as theirs, ExitStack() as ours:
             stops, self._pipe = _pipe(theirs, ours)
             reports, report = _pipe(ours, theirs)
@@ -81,7 +87,8 @@ class Child(subprocess.Popen[bytes]):
 
     def _listen(self, reports: IO[bytes]) -> None:
         with reports:
-            self._has_started = bool(reports.read(1))
+            report = reports.read(MAX_REPORT)
+        self.worker_id, self._has_started = report[1:].decode(errors="replace"), bool(report)
 
     def ask_to_stop(self) -> None:
         """Ask for an orderly stop. A second call stops the handlers at once."""
@@ -166,12 +173,12 @@ class Parent:
         """Whether a signal or the parent has stopped this process."""
         return self._signals > 0
 
-    def report_start(self) -> None:
+    def report_start(self, worker_id: str) -> None:
         """Report that the worker has started."""
         report, self._report = self._report, None
         if report is not None:
             with suppress(OSError), os.fdopen(report, "wb", 0) as pipe:  # The parent may be gone.
-                pipe.write(b".")
+                pipe.write(f".{worker_id}".encode())
 
     def on_signal(self, stop: Callable[[], None]) -> None:
         """Call `stop` for a signal, unless the same request has already come by the other way."""

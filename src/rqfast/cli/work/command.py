@@ -14,6 +14,7 @@ import typer
 
 from ... import old_forms
 from ...arguments.database_url import QUEUE_VARIABLE, URL_VARIABLE, parse_database_url
+from ...arguments.options import process_mark
 from ...backends.hub.address import HUB_VARIABLE
 from ...errors import ConfigError, QueueMissing
 from ...texts.text import describe_exception
@@ -68,7 +69,7 @@ def work(
     log_level: Annotated[Level, typer.Option(help="Lowest level that is logged.")] = "info",
     json: Json = False,
     supervised: Annotated[bool, typer.Option("--supervised", hidden=True)] = False,
-    release_leases_of: Annotated[int | None, typer.Option(hidden=True, help="Id of a process that died.")] = None,
+    release_leases_of: Annotated[str | None, typer.Option(hidden=True, help="Id of a worker that died.")] = None,
 ) -> None:
     """Run a worker until it gets SIGTERM or Ctrl-C.
 
@@ -126,15 +127,16 @@ def _prepare(worker: Worker, default_log: DefaultLog, retries: StartRetries, par
     if parent is not None:
         _follow(parent, worker)
     worker._on_signal = partial(retries.on_signal, worker._on_signal)  # type: ignore[method-assign]
-    worker._on_start = partial(_on_start, default_log, retries, parent)  # type: ignore[method-assign]
+    worker._on_start = partial(_on_start, worker, default_log, retries, parent)  # type: ignore[method-assign]
     worker.startup_hooks[:] = [_exit_on_error(hook, worker.name) for hook in worker.startup_hooks]
 
 
-def _on_start(default_log: DefaultLog, retries: StartRetries, parent: Parent | None) -> None:
+def _on_start(worker: Worker, default_log: DefaultLog, retries: StartRetries, parent: Parent | None) -> None:
     retries.is_wanted = False
     default_log.after_start()
     if parent is not None:
-        parent.report_start()
+        # A subclass may have an id that other processes have too. Its leases must expire by themselves.
+        parent.report_start(worker.worker_id if process_mark() in worker.worker_id else "")
 
 
 def _report(counts: Counts, worker: Worker, json: bool, supervised: bool) -> None:
@@ -165,14 +167,12 @@ def _on_its_queue(worker: Worker, queue: str | None, run: Callable[[], T]) -> T:
     return run()
 
 
-def _release_leases(worker: Worker, pid: int) -> None:
+def _release_leases(worker: Worker, holder: str) -> None:
     """End the leases of a process of this worker that died. Otherwise its groups would wait for `visibility`."""
-    holder = worker.worker_id.removesuffix(str(os.getpid())) + str(pid)
     with connect(worker._url_or_transport, **(worker.options | worker.queue_options)) as transport:
         for state in ("running", "paused"):
-            for group in all_groups(transport, state):
-                if group.worker_id == holder:
-                    transport.release(group.group_id)
+            if groups := [group.group_id for group in all_groups(transport, state) if group.worker_id == holder]:
+                transport._run(transport._admin.release_held(holder, groups))
 
 
 def _registry_of_worker(worker: Worker) -> CollectorRegistry:

@@ -193,8 +193,8 @@ class Supervisor:
         else:
             delay = slot.schedule_restart(now)
             log.warning("process %d %s, restarting in %.1f s", slot.number, _describe_exit(code), delay)
-            if has_started:
-                slot.releasing = threading.Thread(target=self._release_leases, args=(process.pid,), daemon=True)
+            if process.worker_id:
+                slot.releasing = threading.Thread(target=self._release_leases, args=(process.worker_id,), daemon=True)
                 slot.releasing.start()
 
     def _give_up(self, slot: ProcessSlot, code: int) -> None:
@@ -203,9 +203,9 @@ class Supervisor:
         if self._sources is None and not self._stops:
             self._exit_code, self._stops = code, 1
 
-    def _release_leases(self, pid: int) -> None:
+    def _release_leases(self, worker_id: str) -> None:
         """End the leases of a process that died. A new process does this, because it can import the user's module."""
-        arguments = [*self._arguments, "--release-leases-of", str(pid)]
+        arguments = [*self._arguments, f"--release-leases-of={worker_id}"]
         # If the machine has no memory or processes left, the leases expire by themselves.
         with suppress(OSError), closing(Child(arguments)) as process:
             process.wait()

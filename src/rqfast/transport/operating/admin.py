@@ -96,6 +96,10 @@ class AdminFactory:
     def release(self, group_id: Any) -> AdminOperation[bool]:
         return AdminOperation("release", bool, _one_or_many(group_id))
 
+    def release_held(self, worker_id: str, groups: list[str]) -> AdminOperation[None]:
+        """Release those of these groups that a worker still holds."""
+        return AdminOperation("release_held", _discard, [f"~{worker_id}:", groups])
+
     def delete(self, seq: Any) -> AdminOperation[bool]:
         return AdminOperation("delete", bool, seqs=[validation.integer(seq, "seq")])
 
