@@ -20,8 +20,8 @@ from ..commit_watch import CommitWatch
 from ..hub.client import HubClient
 from ..hub.connection import MAX_SILENCE
 from .database import MAX_BATCH_SIZE, SqliteDatabase
+from .database_thread import DatabaseThread
 from .user_connection import UserConnectionPublisher
-from .write_thread import WriteThread
 
 R = TypeVar("R")
 
@@ -31,7 +31,7 @@ class SqliteLane:
 
     last_error = ""
 
-    def __init__(self, database: SqliteDatabase, thread: WriteThread, hub: HubClient) -> None:
+    def __init__(self, database: SqliteDatabase, thread: DatabaseThread, hub: HubClient) -> None:
         self._database = database
         self._thread = thread
         self._hub = hub
@@ -120,11 +120,11 @@ class SqliteBackend(Backend):
     prepare_statement = staticmethod(for_sqlite)
     timeout = float("inf")
 
-    def __init__(self, database: SqliteDatabase, hub: str | None = None, thread: WriteThread | None = None) -> None:
+    def __init__(self, database: SqliteDatabase, hub: str | None = None, thread: DatabaseThread | None = None) -> None:
         self._database = database
         self._is_clone = thread is not None
         self._pid = os.getpid()
-        self._thread = thread or WriteThread()
+        self._thread = thread or DatabaseThread()
         self._slow_read = asyncio.Lock()
         self._user_connections = UserConnectionPublisher(database)
         self.outage_timeout: float = database.busy_timeout

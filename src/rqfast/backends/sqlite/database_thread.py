@@ -23,7 +23,7 @@ Task: TypeAlias = tuple[Future[Any], Callable[[], Any]]
 Check: TypeAlias = Callable[[], bool]
 
 
-class WriteThread(Executor):
+class DatabaseThread(Executor):
     """A single thread that writes to a SQLite file. It starts with its first work.
 
     Unlike a `ThreadPoolExecutor`, it still works when the interpreter exits, because open queues are closed then.
