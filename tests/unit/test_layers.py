@@ -26,6 +26,7 @@ LAYERS = [
     {"_core"},
     {"errors"},
     {"old_forms", "encoding", "texts"},
+    {"interrupts"},
 ]
 DEPTH = {name: depth for depth, layer in enumerate(LAYERS) for name in layer}
 

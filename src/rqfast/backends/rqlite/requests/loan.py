@@ -23,7 +23,7 @@ from typing import Any
 
 from ...._core import Atomic, Batch, Program, Reply, encode_program
 from ....call_future import cancel_tasks
-from ...interrupts import is_interrupt
+from ....interrupts import is_interrupt
 from ...upkeep import Upkeep
 from ..http.client import EXECUTE
 from ..http.connector import KEEP_ALIVE
