@@ -35,6 +35,7 @@ from rqfast.errors import (
     Closed, ConfigError, DiskError, DuplicateMessage, InvalidMessage, LeaseLost, MalformedReply, NoResults, OutcomeUnknown,
     OutOfOrder, RqfastError, SchemaError, StatementError, TransactionRefused, Unavailable, ZstdMissing,
 )
+from rqfast.interrupts import raise_interrupt, suspected_interrupt
 from rqfast.texts.extras import how_to_install
 
 cdef object _dumps = orjson.dumps

@@ -9,6 +9,7 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 from . import old_forms
 from ._core import load_json, unpack_event
+from .interrupts import raise_interrupt
 from .old_forms import loads_old_pickles, required
 
 T_co = TypeVar("T_co", covariant=True)
@@ -211,7 +212,8 @@ class StoredMessage(Generic[T_co]):
         if values.pop("_decode") is not load_json:
             try:
                 values["_event"] = [self.event]
-            except Exception:
+            except Exception as error:
+                raise_interrupt(error)
                 values["_decode"] = self._decode  # The error belongs to the code that reads the event.
         return _unpickle, (type(self), values)
 

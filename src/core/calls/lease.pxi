@@ -169,7 +169,8 @@ cdef class Lease:
         if self._raw is not None and that._raw is not None:
             try:
                 return self._raw == that._raw or self._text() == that._text()
-            except ValueError:
+            except ValueError as error:
+                raise_interrupt(error)
                 return False
         return self.event == that.event
 
@@ -216,7 +217,8 @@ cdef class Lease:
         if not self._decoded and self._decode is not load_json:
             try:
                 self.event
-            except Exception:
+            except Exception as error:
+                raise_interrupt(error)
                 # Pickling must not fail on an event that cannot be decoded. Keep the decoder, so that the code that reads the
                 # event gets the error.
                 return _lease_from_state, (self._state(), self._decode)

@@ -50,6 +50,7 @@ cdef bytes _checked_json(bytes data, str rule):
         load_json(data)
         data.decode("utf-8")
     except ValueError as error:
+        raise_interrupt(error)
         raise InvalidMessage(f"{rule}: {error}", "event") from None
     return data
 

@@ -132,6 +132,7 @@ cdef class Transaction(Operation):
         try:
             answer = None if self.reader is None else self.reader.answer(text)
         except Exception as error:
+            raise_interrupt(error)
             return Operation._fail(self, error)
         return Operation._succeed(self, answer)
 

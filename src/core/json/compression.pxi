@@ -85,5 +85,6 @@ cpdef object unpack_event(object stored):
         if _is_packed(text):
             raise ValueError("it is compressed twice")
     except (ValueError, zstd.ZstdError) as error:
+        raise_interrupt(error)
         raise ValueError(f"the compressed event is damaged: {error}") from None
     return text

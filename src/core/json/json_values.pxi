@@ -3,6 +3,8 @@
 from enum import Enum
 
 from cpython.dict cimport PyDict_Next
+from cpython.object cimport PyObject_TypeCheck, PyTypeObject
+from cpython.sequence cimport PySequence_Fast_GET_ITEM, PySequence_Fast_GET_SIZE
 from libc.string cimport strstr
 
 from rqfast.encoding.json_forms import field_with, form_of, is_kind, members_of, plain_names, plain_row, record
@@ -18,6 +20,8 @@ cdef dict _forms = {}
 
 cdef enum:
     MAX_FORMS = 1024
+    # This ends a circular reference. orjson allows only half as many levels.
+    MAX_ENUM_DEPTH = 512
 
 
 @cython.final
@@ -34,13 +38,14 @@ cdef class JsonText:
 cpdef bytes dump_json(object value):
     """Return a value as JSON text. Integers keep their digits, also beyond 64 bits. A Decimal becomes text."""
     try:
-        return _dumps_or_explain(value, _convert)
+        return _dumps_or_explain(_without_enums(value, 0), _convert)
     except TypeError as error:
         if "64-bit" not in str(error) and "key must be str" not in str(error):
             raise
     try:
         return _dumps_or_explain(_adapted(value, 0), _convert_and_adapt)
     except ValueError as error:
+        raise_interrupt(error)
         # Python limits the number of digits that it converts.
         raise TypeError(str(error)) from None
 
@@ -49,7 +54,9 @@ cdef inline bytes _dumps_or_explain(object value, object convert):
     try:
         return _dumps(value, convert, _OWN_FORMS)
     except TypeError as error:
-        # orjson hides why the conversion failed, even if Ctrl-C has interrupted it.
+        # orjson hides why the conversion failed, even if Ctrl-C or a signal handler has interrupted it.
+        if error.__cause__ is not None:
+            raise_interrupt(error.__cause__)
         if isinstance(error.__cause__, UnreadableField):
             raise error.__cause__ from error.__cause__.__cause__
         if isinstance(error.__cause__, Exception) and "not JSON serializable" in str(error):
@@ -60,12 +67,59 @@ cdef inline bytes _dumps_or_explain(object value, object convert):
 
 
 def _json_form(value, /):
-    text = _iso_text(value)
-    if text is not None:
-        return text
-    cdef tuple form = _form_of(type(value))
-    fields = _simple_fields(value, form)
-    return form[0](value) if fields is None else fields
+    cdef tuple form
+    try:
+        text = _iso_text(value)
+        if text is not None:
+            return text
+        form = _form_of(type(value))
+        fields = _simple_fields(value, form)
+        return _without_enums(form[0](value) if fields is None else fields, 0)
+    except Exception:
+        # `raise_interrupt` needs the traceback. Python 3.11 attaches it only when an error is caught, and orjson drops it.
+        raise
+
+
+cdef object _Enum = Enum
+
+
+cdef object _without_enums(object value, int depth):
+    # Return the value, or a copy in which each enum is replaced by its value. Reading that runs Python code, and so perhaps a
+    # signal handler. If it raises, orjson 3.13 crashes the process.
+    if not _may_have_enum(<PyObject*>value, depth):
+        return value
+    if depth > MAX_ENUM_DEPTH:
+        raise TypeError("Recursion limit reached")
+    if type(value) is dict:
+        value = (<dict>value).copy()
+        for name, item in (<dict>value).items():
+            if (plain := _without_enums(item, depth + 1)) is not item:
+                (<dict>value)[name] = plain
+        return value
+    if type(value) is list or type(value) is tuple:
+        return [_without_enums(item, depth + 1) for item in value]
+    return _without_enums(value.value, depth + 1)
+
+
+cdef bint _may_have_enum(PyObject* value, int depth) except -1:
+    cdef PyTypeObject* kind = value.ob_type
+    cdef Py_ssize_t at = 0
+    cdef PyObject* item
+    if kind == <PyTypeObject*>str or kind == <PyTypeObject*>int or kind == <PyTypeObject*>float:
+        return False
+    if depth > MAX_ENUM_DEPTH:
+        return True
+    if kind == <PyTypeObject*>dict:
+        while PyDict_Next(<object>value, &at, NULL, &item):
+            if _may_have_enum(item, depth + 1):
+                return True
+        return False
+    if kind == <PyTypeObject*>list or kind == <PyTypeObject*>tuple:
+        for at in range(PySequence_Fast_GET_SIZE(<object>value)):
+            if _may_have_enum(PySequence_Fast_GET_ITEM(<object>value, at), depth + 1):
+                return True
+        return False
+    return PyObject_TypeCheck(<object>value, <PyTypeObject*>_Enum)
 
 
 cdef tuple _form_of(object kind):
@@ -97,7 +151,10 @@ cdef object _simple_fields(object value, tuple form):
             return None
     try:
         return {name: getattr(value, name) for name in names}
-    except Exception:
+    except AttributeError:
+        return None  # This is common, because a field with init=False may have no value.
+    except Exception as error:
+        raise_interrupt(error)
         return None
 
 
@@ -114,7 +171,10 @@ cdef bint _follows(dict own, tuple names) except -1:
 
 
 def _adapted_json_form(value, /):
-    return _adapted(_json_form(value), 0)
+    try:
+        return _adapted(_json_form(value), 0)
+    except Exception:
+        raise  # See `_json_form`.
 
 
 cdef object _adapted(object value, int depth):
@@ -138,7 +198,8 @@ cdef object _convert_and_adapt = _adapted_json_form
 def _has_no_form(value):
     try:
         dump_json(value)
-    except TypeError:
+    except TypeError as error:
+        raise_interrupt(error)
         return True
     return False
 
@@ -158,6 +219,7 @@ cdef bytes _event_json(object event):
     except UnreadableField as error:
         raise TypeError(f"event cannot be stored as JSON: {error}") from error.__cause__
     except TypeError as error:
+        raise_interrupt(error)
         raise TypeError(
             f"event cannot be stored as JSON: {error}{_in_field(event, _has_no_form)}; convert it to text or a number, or "
             "pass the option encode=") from error

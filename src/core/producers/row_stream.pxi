@@ -152,13 +152,20 @@ cdef class RowStream(Stream):
 
     cdef Publish _message(self, object row):
         cdef Publish call = None
+        suspect = None
         if type(row) is tuple and len(<tuple>row) == 2:
             try:
                 call = make_simple_publish(
                     (<tuple>row)[0], (<tuple>row)[1], _ZERO, _ZERO, _ZERO, None, None, None, self.encode)
-            except (TypeError, InvalidMessage):
-                pass  # `make_operation` names the row.
-        return self.make_operation(row, self.taken) if call is None else call
+            except (TypeError, InvalidMessage) as error:
+                raise_interrupt(error)
+                suspect = suspected_interrupt(error)
+        if call is None:
+            # If the row is wrong, this fails too, and names the row.
+            call = self.make_operation(row, self.taken)
+        if suspect is not None:
+            raise suspect
+        return call
 
     cdef int _on_ended(self, Operation call) except -1:
         cdef Publish row = <Publish>call

@@ -12,6 +12,7 @@ from zoneinfo import ZoneInfo, available_timezones
 import orjson
 
 from ..errors import ConfigError, InvalidMessage
+from ..interrupts import raise_interrupt
 from ..texts.extras import how_to_install
 from . import validation
 
@@ -155,7 +156,8 @@ class Rule:
             return UTC
         try:
             return ZoneInfo(self.tz)
-        except (KeyError, OSError, ValueError):
+        except (KeyError, OSError, ValueError) as error:
+            raise_interrupt(error)
             raise InvalidMessage(
                 f"tz must be the name of a time zone, got {self.tz!r}; if it is right, install the package tzdata", "tz"
             ) from None

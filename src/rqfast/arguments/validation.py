@@ -6,12 +6,14 @@ import inspect
 import math
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
+from enum import Enum
 from typing import Any
 
 import orjson
 
 from .. import _core
 from ..errors import ConfigError, InvalidMessage
+from ..interrupts import raise_interrupt
 
 INT64 = 1 << 63
 MAX_HEADERS = 64 * 1024
@@ -76,12 +78,15 @@ def headers(value: Any) -> str | None:
         return None
     if not isinstance(value, Mapping):
         raise TypeError(f"headers must be a dict, got {type(value).__name__}")
+    plain = dict(value)
     for name, item in value.items():
         _header(name, item)
+        if type(item) is not str and isinstance(item, Enum):
+            plain[name] = item.value  # orjson crashes if a signal handler raises while it reads this.
     if not value:
         return None
     try:
-        text = orjson.dumps(dict(value), option=orjson.OPT_PASSTHROUGH_SUBCLASS)
+        text = orjson.dumps(plain, option=orjson.OPT_PASSTHROUGH_SUBCLASS)
     except TypeError as error:
         raise InvalidMessage(f"headers cannot be stored: {error}", "headers") from None
     if len(text) > MAX_HEADERS:
@@ -148,7 +153,8 @@ def step_result(name: str, result: Any, encode: Callable[[Any], str | bytes] | N
     try:
         try:
             text = _core.make_publish(name, result).text.encode()
-        except TypeError:
+        except TypeError as error:
+            raise_interrupt(error)
             # The queue's encoder comes second, because it may know only the queue's events.
             if encode is None:
                 raise
@@ -156,6 +162,7 @@ def step_result(name: str, result: Any, encode: Callable[[Any], str | bytes] | N
     except InvalidMessage as error:
         raise InvalidMessage(f"the result of step {name!r} cannot be saved: {error}", "result") from error
     except Exception as error:
+        raise_interrupt(error)
         raise TypeError(f"the result of step {name!r} must be JSON, so that it can be saved: {error}") from error
     if len(text) > MAX_STEP_RESULT:
         raise InvalidMessage(

@@ -15,6 +15,7 @@ from typing import Any
 
 from orjson import Fragment
 
+from ..interrupts import raise_interrupt
 from .model_json import has_own_form, model_json
 from .object_fields import (
     has_only_slots,
@@ -267,7 +268,8 @@ def plain_row(value: Any) -> Any:
         return value
     try:
         return plain_row(convert(value))
-    except TypeError:
+    except TypeError as error:
+        raise_interrupt(error)
         if convert is not _numpy_scalar:
             raise
         return value
@@ -302,7 +304,8 @@ def refused_field(model: Any) -> str | None:
     for name, value in members_of(model) if is_struct or is_kind(type(model), "pydantic.main", "BaseModel") else ():
         try:
             sys.modules["msgspec"].json.encode(value) if is_struct else model.model_dump_json(include={name})
-        except (TypeError, ValueError):
+        except (TypeError, ValueError) as error:
+            raise_interrupt(error)
             return str(name)
         except AttributeError:  # pydantic 1
             break
@@ -315,7 +318,8 @@ def field_with(value: Any, is_bad: Callable[[Any], bool]) -> str:
     for _ in range(MAX_PATH):
         try:
             name, value = next((name, one) for name, one in members_of(value) if is_bad(one))
-        except (StopIteration, TypeError):
+        except (StopIteration, TypeError) as error:
+            raise_interrupt(error)
             break
         path += f"[{name}]" if type(name) is int else f".{name}"
     return path.removeprefix(".")[:200]

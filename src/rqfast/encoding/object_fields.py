@@ -10,6 +10,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from types import MemberDescriptorType
 from typing import Any
 
+from ..interrupts import raise_interrupt
+
 log = logging.getLogger("rqfast")
 
 LOAD_FIRST = "load it first, as with session.refresh(), selectinload() or expire_on_commit=False"
@@ -44,6 +46,7 @@ def read_field(owner: Any, name: str) -> Any:
     try:
         return getattr(owner, name)
     except Exception as error:
+        raise_interrupt(error)
         kind = type(owner)
         if is_mapped(kind):
             advice = LOAD_FIRST

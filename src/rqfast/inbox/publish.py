@@ -120,8 +120,9 @@ def _column(inbox: Inbox, role: str, argument: str) -> str:
 
 
 def _headers(inbox: Inbox, headers: Any) -> dict[str, Any]:
-    if validation.headers(headers) is None:
+    if (text := validation.headers(headers)) is None:
         return {}
+    headers = orjson.loads(text)  # This has no enums, which orjson cannot read safely.
     own = inbox.header_columns
     row = {own[name]: value for name, value in headers.items() if name in own}
     rest = {name: value for name, value in headers.items() if name not in own}

@@ -20,6 +20,7 @@ from ..dispatch.producers.outgoing import Outgoing
 from ..dispatch.producers.publish_many import MAX_SIZE, Resume
 from ..errors import ConfigError, InvalidMessage, LeaseLost, RqfastError
 from ..inbox.publish import PreparedRow, prepare_row
+from ..interrupts import raise_interrupt
 from ..messages import Message, RowField
 from ..sql.names import check_queue
 from ..sql.user_statements import NamedStatement, check_statements, name_statements
@@ -111,6 +112,7 @@ class OperationFactory:
             if isinstance(item, tuple | list) and len(item) in (2, 3):
                 return self.publish(*item)
         except (InvalidMessage, TypeError) as error:
+            raise_interrupt(error)
             argument = getattr(error, "argument", "")
             raise InvalidMessage(f"item {position}: {error}", argument, position) from error
         raise InvalidMessage(
