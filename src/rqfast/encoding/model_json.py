@@ -8,12 +8,15 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from typing import Any
 
+from ..interrupts import LostInterrupt
 from .object_fields import load_columns
 
 log = logging.getLogger("rqfast")
 
 # What pydantic writes in place of a secret.
 HIDDEN = "**********"
+# pydantic 2.14 writes "<unprintable Decimal object>" if a signal handler raises during `str`, and then continues.
+UNPRINTABLE = "<unprintable "
 
 # The secret fields that the log has named.
 _named_secrets: set[tuple[str, str, str]] = set()
@@ -47,6 +50,19 @@ def _is_encoded(node: Mapping[str, Any]) -> bool:
 
 
 def _dump(model: Any, **options: Any) -> str | bytes:
+    text = _serialize(model, options)
+    if not isinstance(text, str) or UNPRINTABLE not in text:
+        return text
+    # The model's own texts may have these words too, but then they are there each time.
+    if str(_serialize(model, options)).count(UNPRINTABLE) < text.count(UNPRINTABLE):
+        raise LostInterrupt(
+            f"an exception interrupted pydantic while it wrote {type(model).__name__}, probably from a signal "
+            "handler; this event was not stored"
+        )
+    return text
+
+
+def _serialize(model: Any, options: Mapping[str, Any]) -> str | bytes:
     if hasattr(model, "model_dump_json"):
         text: str | bytes = model.model_dump_json(**options)
         return text
