@@ -9,6 +9,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from ..interrupts import raise_interrupt
 from . import pieces
 from .arrow_layout import BYTES, TEXTS, VIEWS, entries_of, members_of, runs_of, size_of
 from .cutting import PIECE_BYTES, Pieces, RawColumn, cut
@@ -35,7 +36,8 @@ def range_index(schema: Any, rows: int) -> dict[str, range]:
             for index in (schema.pandas_metadata or {}).get("index_columns", ())
             if isinstance(index, dict) and index["name"] not in (None, *schema.names)
         }
-    except (ValueError, TypeError, KeyError):
+    except (ValueError, TypeError, KeyError) as error:
+        raise_interrupt(error)
         return {}
     return {name: ids for name, ids in ranges.items() if len(ids) == rows}
 
@@ -144,7 +146,8 @@ def _temporal(array: Any) -> Column | None:
 def _duration(scalar: Any) -> Any:
     try:
         return scalar.as_py()
-    except (OverflowError, ValueError):
+    except (OverflowError, ValueError) as error:
+        raise_interrupt(error)
         return pieces.TimeOutOfRange()
 
 

@@ -13,6 +13,7 @@ from mmap import mmap
 from typing import Any, NamedTuple
 
 from .._core import MAX_EVENT_SIZE, min_json_size
+from ..interrupts import raise_interrupt
 from .pieces import Column, Piece
 
 # With fewer rows, the calls into a library would cost more than its values.
@@ -89,5 +90,6 @@ def _check_memory(size: int) -> None:
     """Raise `MemoryError` if a limit such as `ulimit -v` leaves too few addresses. orjson would crash instead."""
     try:
         mmap(-1, size + 1).close()
-    except OSError:
+    except OSError as error:
+        raise_interrupt(error)
         raise MemoryError(f"the next rows need {size:,} bytes of memory; raise the limit of the process") from None

@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from ..errors import ConfigError
+from ..interrupts import raise_interrupt
 from .arrow_columns import range_index, read_batches
 from .cutting import PIECE_BYTES, PIECE_ROWS, Pieces
 from .pieces import BytesAs
@@ -163,7 +164,8 @@ class _Batches:
         try:
             # The first row comes with the whole dictionary.
             array = next(self._dictionaries.reader.iter_batches(1, [number], [at], use_threads=False)).column(0)
-        except (pa.ArrowException, OSError, StopIteration):
+        except (pa.ArrowException, OSError, StopIteration) as error:
+            raise_interrupt(error)
             return None  # If the file is damaged, the real read reports it.
         while array.type.num_fields:
             array = array.field(0) if pa.types.is_struct(array.type) else array.values
@@ -178,7 +180,8 @@ def _source_of(file: Any) -> Any:
         if hasattr(stream, "seek"):
             try:
                 size = pq.read_metadata(stream).serialized_size
-            except (pa.ArrowException, OSError):
+            except (pa.ArrowException, OSError) as error:
+                raise_interrupt(error)
                 return None
             return None if len(_footer(stream)) == size + SIGNATURE_BYTES else stream
     return None
@@ -220,7 +223,8 @@ def _joined(batches: Iterable[Any]) -> Iterator[Any]:
             if rows >= PIECE_ROWS or size >= PIECE_BYTES:
                 yield from _join(held)
                 rows = size = 0
-    except (pa.ArrowException, OSError):
+    except (pa.ArrowException, OSError) as error:
+        raise_interrupt(error)
         yield from _join(held)  # These rows are before the damage.
         raise
     yield from _join(held)

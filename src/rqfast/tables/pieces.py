@@ -16,6 +16,7 @@ from zoneinfo import ZoneInfo
 
 from .._core import JsonText, dump_json, int96_texts, iso_texts, join_columns, row_json
 from ..encoding.json_forms import is_nan, record
+from ..interrupts import raise_interrupt
 from .ids import MAX_EXACT_FLOAT
 from .paths import ABSENT, FieldReader, find
 
@@ -208,7 +209,8 @@ class Piece:
         try:
             texts = [row_json(column.values).data for column in self.columns.values()]
             return join_columns([dump_json(name) for name in self.columns], texts, self.size)
-        except (TypeError, ValueError):
+        except (TypeError, ValueError) as error:
+            raise_interrupt(error)
             return None
 
     def rows(self) -> Iterator[dict[str, Any]]:

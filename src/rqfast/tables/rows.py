@@ -10,6 +10,7 @@ from typing import Any
 from .._core import check_id, row_json
 from ..encoding.json_forms import field_value, fields_of, is_record, plain_row, refused_field
 from ..errors import InvalidMessage
+from ..interrupts import raise_interrupt
 from ..messages import Message, PublishItem, RowField
 from ..texts.text import listed
 from .cutting import LargeRow, Pieces, cut_piece
@@ -98,6 +99,7 @@ class RowMessages:
             try:
                 event = row_json(event) if self._encodes else plain_row(event)
             except (TypeError, ValueError) as error:
+                raise_interrupt(error)
                 field = None if "the field" in str(error) else refused_field(event)
                 raise self._error(f"in the field {field!r}: {error}" if field else str(error), "event") from error
         self._position += 1
@@ -111,6 +113,7 @@ class RowMessages:
             try:
                 value = find(row, field, _field)
             except TypeError as error:
+                raise_interrupt(error)
                 raise self._error(str(error), "event") from None
             if value is ABSENT:
                 self._on_absent(row, field, argument)
@@ -125,6 +128,7 @@ class RowMessages:
                 return ""
             raise ValueError("a missing or empty value")
         except ValueError as error:
+            raise_interrupt(error)
             source = f"the field {field!r}" if isinstance(field, str) else "the result of the function"
             rule = (
                 "" if isinstance(error, InvalidMessage) else f"{argument} must be text, a whole number or a UUID, got "
@@ -135,6 +139,7 @@ class RowMessages:
         try:
             return function(row)
         except Exception as error:
+            raise_interrupt(error)
             raise self._error(f"the function of {argument}= raised {error!r}", argument) from error
 
     def _on_absent(self, row: Any, path: str, argument: str) -> None:
@@ -176,6 +181,7 @@ def _groups(column: Column) -> list[str] | None:
     try:
         if column.parse is not None or set(map(type, groups)) != {str}:
             groups = list(map(id_text, column.ids()))
-    except ValueError:
+    except ValueError as error:
+        raise_interrupt(error)
         return None
     return groups if all(groups) else None

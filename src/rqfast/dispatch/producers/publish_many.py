@@ -14,6 +14,7 @@ from typing import Any, Protocol
 from ..._core import Bookmark, RowStream, Transaction
 from ...backends.base import Query
 from ...errors import InvalidMessage, PublishIncomplete, RqfastError
+from ...interrupts import raise_interrupt
 from ...texts.text import count
 from .outgoing import Outgoing, Steps, Wait, WaitUntil
 from .publish_soon_async import TaskOutgoing
@@ -112,6 +113,7 @@ class RowFeed:
             if not self.stream.fill(rows):
                 self.stop()
         except Exception as error:
+            raise_interrupt(error)
             self.stop(error)
         self.send()
 
@@ -178,6 +180,7 @@ class RowFeed:
             try:
                 self._progress(self._reported)
             except Exception as error:
+                raise_interrupt(error)
                 self._progress = None
                 self.stop(error)
 
@@ -343,5 +346,6 @@ async def _take_all(feed: RowFeed, items: AsyncIterable[Any], outgoing: TaskOutg
                     break
         feed.stop()
     except Exception as error:
+        raise_interrupt(error)
         feed.stop(error)
     feed.send()

@@ -8,7 +8,7 @@ import math
 import sys
 from collections import deque
 from collections.abc import Callable, Generator
-from contextlib import closing, suppress
+from contextlib import closing
 from copy import copy
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
@@ -17,6 +17,7 @@ from ..._core import Operation, Publish, Stream
 from ...arguments.options import TransportOptions
 from ...call_future import CallFuture
 from ...errors import Closed, LeaseLost, RqfastError
+from ...interrupts import raise_interrupt
 from .outgoing import Outgoing, Steps, Wait, WaitUntil
 from .waiters import Links
 
@@ -74,8 +75,10 @@ class SoonFuture(WatchedFuture):
         return super().cancel(msg)
 
     def set_exception(self, exception: Any, /) -> None:
-        with suppress(RuntimeError):  # Its loop has ended, so its callbacks cannot run.
+        try:
             super().set_exception(exception)
+        except RuntimeError as error:  # Its loop has ended, so its callbacks cannot run.
+            raise_interrupt(error)
         # `flush` and `close` report it, so asyncio need not.
         self.peek_exception()
         if self.outgoing.logs_lost and isinstance(exception, LeaseLost):
@@ -136,7 +139,8 @@ class TaskOutgoing(Outgoing):
         """Return the stream of this task."""
         try:
             task = asyncio.current_task()
-        except RuntimeError:  # as in `loop.run_until_complete(queue.close())`
+        except RuntimeError as error:  # as in `loop.run_until_complete(queue.close())`
+            raise_interrupt(error)
             task = None
         if task is None:
             return self._nobody
@@ -220,9 +224,10 @@ class TaskOutgoing(Outgoing):
         woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._sleepers[woken] = step.is_over
         try:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(None if step.seconds == math.inf else step.seconds):
-                    await woken
+            async with asyncio.timeout(None if step.seconds == math.inf else step.seconds):
+                await woken
+        except TimeoutError as error:
+            raise_interrupt(error)
         finally:
             del self._sleepers[woken]
 
@@ -237,6 +242,8 @@ class TaskOutgoing(Outgoing):
     def update_soon(self) -> None:
         """Update once in the next iteration of the loop, if it runs."""
         if not self._is_update_due:
-            with suppress(RuntimeError):
+            try:
                 asyncio.get_running_loop().call_soon(self.update)
                 self._is_update_due = True
+            except RuntimeError as error:
+                raise_interrupt(error)
