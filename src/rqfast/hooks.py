@@ -11,6 +11,7 @@ from typing import Any
 
 from . import old_forms
 from .errors import ConfigError
+from .interrupts import raise_interrupt
 from .messages import Header
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
@@ -91,7 +92,8 @@ class Hooks:
 
     A worker calls the methods on its event loop, except for `extended`, which it calls in another thread. A transport
     calls `publishing` and `published` in the thread of the caller. All methods must return quickly. If one raises an
-    exception, the exception is logged, and the message is handled as usual.
+    exception, the exception is logged, and the message is handled as usual. Outside a worker, an exception from a
+    signal handler reaches the caller instead.
 
     Example:
         >>> class Rate(Hooks):
@@ -170,35 +172,41 @@ def validate_hooks(hooks: Any) -> tuple[Hooks, ...]:
     return checked
 
 
-def call_hooks(hooks: Iterable[Hooks], method: str, event: Event) -> None:
-    """Call a method of all hooks."""
+def call_hooks(hooks: Iterable[Hooks], method: str, event: Event, *, has_caller: bool = False) -> None:
+    """Call a method of all hooks. With `has_caller`, raise the exception of a signal handler instead of logging it."""
     for hook in hooks:
         try:
             getattr(hook, method)(event)
-        except Exception:
+        except Exception as error:
+            if has_caller:
+                raise_interrupt(error)
             log_hook_error(hook, method)
 
 
 @contextmanager
-def hook_context(hooks: Iterable[Hooks], events: Sequence[Event]) -> Iterator[None]:
-    """Enter the context managers that `handling` of all hooks returns. Log their errors and continue."""
+def hook_context(hooks: Iterable[Hooks], events: Sequence[Event], *, has_caller: bool = False) -> Iterator[None]:
+    """Enter the context managers that `handling` of all hooks returns. Log errors as `call_hooks` does."""
     with ExitStack() as stack:
         for hook in hooks:
             try:
                 manager = hook.handling(events)
                 if manager is not None:
                     manager.__enter__()
-                    stack.push(partial(_leave, hook, manager))
-            except Exception:
+                    stack.push(partial(_leave, hook, manager, has_caller))
+            except Exception as error:
+                if has_caller:
+                    raise_interrupt(error)
                 log_hook_error(hook, "handling")
         yield
 
 
-def _leave(hook: Hooks, manager: AbstractContextManager[object], *raised: Any) -> None:
+def _leave(hook: Hooks, manager: AbstractContextManager[object], has_caller: bool, *raised: Any) -> None:
     """Leave the context manager of a hook, which must neither hide nor raise exceptions."""
     try:
         manager.__exit__(*raised)
     except Exception as error:
+        if has_caller:
+            raise_interrupt(error)
         # A context manager made from a generator raises the same exception again.
         if error is not raised[1]:
             log_hook_error(hook, "handling")

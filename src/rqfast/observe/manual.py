@@ -58,22 +58,22 @@ def handling(hooks: Iterable[Hooks], lease: Lease[Any], subscription: str = "", 
 
     claimed = make_event()
     claimed.seconds = age
-    call_hooks(hook_set.claimed, "claimed", claimed)
+    call_hooks(hook_set.claimed, "claimed", claimed, has_caller=True)
     ended: Event | None = None
     try:
-        with hook_context(hook_set.handling, [claimed]):
+        with hook_context(hook_set.handling, [claimed], has_caller=True):
             try:
                 yield state
                 ended = make_event(state.outcome)
             except LeaseLost:
-                call_hooks(hook_set.lost, "lost", make_event())
+                call_hooks(hook_set.lost, "lost", make_event(), has_caller=True)
                 raise
             except BaseException as error:
                 ended = make_event("Retry", error)
                 raise
             finally:
                 if ended is not None:
-                    call_hooks(hook_set.handled, "handled", ended)
+                    call_hooks(hook_set.handled, "handled", ended, has_caller=True)
     finally:
         if ended is not None:
-            call_hooks(hook_set.settled, "settled", ended)
+            call_hooks(hook_set.settled, "settled", ended, has_caller=True)

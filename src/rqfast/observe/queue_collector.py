@@ -17,6 +17,7 @@ from prometheus_client.registry import REGISTRY, Collector, CollectorRegistry
 from .. import old_forms
 from ..arguments import validation
 from ..errors import ConfigError, RqfastError
+from ..interrupts import raise_interrupt
 from ..messages import Stats
 from ..texts.redaction import redact_options, redact_url
 from ..transport.connect import connect
@@ -159,6 +160,7 @@ class _StatsReader:
         try:
             stats = reading.result(0.0)
         except Exception as error:
+            raise_interrupt(error)
             if self._is_up:
                 reason = str(error) if reading.done() else "no answer in time"
                 log.warning("cannot read the stats of queue %r for Prometheus: %s", self.queue, reason)

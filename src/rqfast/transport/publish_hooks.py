@@ -14,6 +14,7 @@ from typing import Any, Self, TypeAlias, TypeVar
 from ..errors import LeaseLost, PublishIncomplete
 from ..hooks import Event, Hooks, HookSet, Sending, call_hooks, log_hook_error
 from ..inbox.table import as_address
+from ..interrupts import raise_interrupt
 from ..messages import Header, Message
 
 F = TypeVar("F", bound=Future[Any] | futures.Future[Any])
@@ -56,7 +57,10 @@ class PublishHooks:
         for hook in self._hook_set.publishing:
             try:
                 end = hook.publishing(sending)
-            except Exception:
+            except Exception as error:
+                # After an interrupt, this ends the call for the earlier hooks.
+                with PublishCall(self._hook_set, sending, ends):
+                    raise_interrupt(error)
                 log_hook_error(hook, "publishing")
             else:
                 if end is not None:
@@ -69,7 +73,8 @@ class PublishCall:
 
     def __init__(self, hook_set: HookSet, sending: Sending, ends: list[tuple[Hooks, Ended]]) -> None:
         self._hook_set = hook_set
-        self._end_hooks = ends
+        # After an interrupt in `_end`, it runs again and must continue with the next hook.
+        self._end_hooks = iter(ends)
         self._sending = sending
         self._began = time.monotonic()
         # The headers that the hooks have added.
@@ -158,7 +163,8 @@ class PublishCall:
         for hook, end in self._end_hooks:
             try:
                 end(sending)
-            except Exception:
+            except Exception as error:
+                raise_interrupt(error)
                 log_hook_error(hook, "publishing (end of the call)")
         if self._hook_set.published and sending.count:
             event = Event(
@@ -171,7 +177,7 @@ class PublishCall:
                 count=sending.count,
                 queue=sending.queue,
             )
-            call_hooks(self._hook_set.published, "published", event)
+            call_hooks(self._hook_set.published, "published", event, has_caller=True)
 
 
 class Unobserved(PublishCall):
