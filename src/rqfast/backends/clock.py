@@ -12,11 +12,11 @@ import socket
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from .._core import set_default_clock
+from ..interrupts import raise_interrupt
 from .boot import macos_boot, windows_boot
 
 log: logging.Logger = logging.getLogger("rqfast")
@@ -116,7 +116,7 @@ def log_refused(ahead: float, node: str) -> None:
 
 def boot_clock() -> tuple[str, float]:
     """Return an id of the machine's boot, and the seconds since that boot. Setting the wall clock changes neither."""
-    with suppress(OSError, AttributeError, ImportError):
+    try:
         if sys.platform == "darwin":
             return macos_boot()
         if sys.platform == "win32":
@@ -124,6 +124,8 @@ def boot_clock() -> tuple[str, float]:
         if sys.platform == "linux":
             boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
             return boot, time.clock_gettime(time.CLOCK_BOOTTIME)
+    except (OSError, AttributeError, ImportError) as error:
+        raise_interrupt(error)
     # This substitute id stays the same after a reboot, but the monotonic clock starts again. The queue's time computed
     # from it is then behind, so a lease can end late but never early.
     return f"{ANY_BOOT}{socket.gethostname()}", time.monotonic()

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import threading
 from collections.abc import Callable
 from typing import TypeVar
 
 from ..errors import RqfastError
+from ..interrupts import raise_interrupt
 
 T = TypeVar("T")
 
@@ -80,11 +80,15 @@ class Sleepers:
     def wake(self) -> None:
         """Wake all threads."""
         for lock in list(self._locks):
-            with contextlib.suppress(RuntimeError):  # another thread woke it
+            try:
                 lock.release()
+            except RuntimeError as error:  # another thread woke it
+                raise_interrupt(error)
 
 
 def release_held(lock: threading.RLock) -> None:
-    with contextlib.suppress(RuntimeError):
+    try:
         while True:
             lock.release()
+    except RuntimeError as error:
+        raise_interrupt(error)

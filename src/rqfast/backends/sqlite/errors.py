@@ -6,6 +6,7 @@ import os
 import sqlite3
 
 from ...errors import DiskError, OutcomeUnknown, RqfastError, SchemaError, StatementError, is_users_statement
+from ...interrupts import raise_interrupt
 
 _SCHEMA = ("no such", "there is no", "table ", "duplicate column")
 _ADVICE = {
@@ -86,6 +87,7 @@ def is_missing(path: str) -> bool:
         os.stat(path)
     except (FileNotFoundError, NotADirectoryError):
         return True
-    except OSError:
+    except OSError as error:
+        raise_interrupt(error)
         return False
     return False

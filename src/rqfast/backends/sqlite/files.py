@@ -11,8 +11,8 @@ import os
 import sqlite3
 import sys
 import time
-from contextlib import suppress
 
+from ...interrupts import raise_interrupt
 from .errors import is_missing
 
 if sys.platform == "linux":
@@ -30,7 +30,8 @@ SHARED_LOCKS = {"": (510, 0x40000002), "-shm": (1, 128)}
 def _identity(file: str | int) -> tuple[int, int] | None:
     try:
         status = os.stat(file)
-    except OSError:
+    except OSError as error:
+        raise_interrupt(error)
         return None
     return status.st_dev, status.st_ino
 
@@ -69,9 +70,11 @@ class OpenFiles:
 
 def warn_of_links(path: str) -> None:
     """Log a warning if the file has several names. Each name would get its own write-ahead log."""
-    with suppress(OSError):
+    try:
         if path != ":memory:" and os.stat(path).st_nlink > 1:
             log.warning("%s has several hard links; open it by this name only, or it will be damaged", path)
+    except OSError as error:
+        raise_interrupt(error)
 
 
 def restore_locks(path: str) -> None:
@@ -86,13 +89,15 @@ def restore_locks(path: str) -> None:
     if sys.platform == "linux":
         try:
             descriptors = {_identity(number): number for number in map(int, os.listdir("/proc/self/fd"))}
-        except OSError:
+        except OSError as error:
+            raise_interrupt(error)
             return
         descriptors.pop(None, None)
         try:
             for suffix, (length, offset) in SHARED_LOCKS.items():
                 fcntl.lockf(descriptors[_identity(path + suffix)], fcntl.LOCK_SH | fcntl.LOCK_NB, length, offset)
         except (KeyError, OSError) as error:
+            raise_interrupt(error)
             raise sqlite3.OperationalError(
                 "this process inherited an open connection to the file, so its writes would be lost; "
                 "close that connection before fork(), or open it afterwards"

@@ -10,6 +10,7 @@ import sqlite3
 import sys
 from contextlib import suppress
 
+from ...interrupts import raise_interrupt
 from .space import MB, pragma
 
 # The indexes of about 200,000 groups with names like UUIDs fit into this many bytes.
@@ -42,7 +43,9 @@ def _trim_heap() -> None:
     """Return free memory to the system. By itself, glibc only returns what lies at the end of its heap."""
     if sys.platform == "linux":
         # Some builds of Python lack ctypes, and other C libraries lack this function.
-        with suppress(ImportError, OSError, AttributeError):
+        try:
             import ctypes
 
             ctypes.CDLL(None).malloc_trim(ctypes.c_size_t(0))
+        except (ImportError, OSError, AttributeError) as error:
+            raise_interrupt(error)

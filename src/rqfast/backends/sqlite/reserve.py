@@ -20,6 +20,7 @@ from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import NamedTuple
 
+from ...interrupts import raise_interrupt
 from ...sql import Statements
 from .errors import NoRoom, disk_full, is_full
 from .space import MB, Pages, Sql, Volume, pragma, read_pages, read_volume, setting
@@ -212,9 +213,11 @@ class Reserve:
         with ExitStack() as stack:
             if _allocate is not None:
                 # If the room is gone already, the commit reports that.
-                with suppress(OSError):
+                try:
                     file = stack.enter_context(tempfile.TemporaryFile(buffering=0, dir=os.path.dirname(self._path)))
                     _allocate(file.fileno(), 0, size)
+                except OSError as error:
+                    raise_interrupt(error)
             work()
 
     def publish(self, db: Sql, size: int, work: Callable[[], object]) -> None:
@@ -258,6 +261,7 @@ class Reserve:
                     while growth > 0:
                         growth -= file.write(os.urandom(min(growth, MB)))
                 except OSError as error:
+                    raise_interrupt(error)
                     if error.errno == errno.ENOSPC:
                         raise disk_full() from error
             yield

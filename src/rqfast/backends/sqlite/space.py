@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple, TypeAlias
 
+from ...interrupts import raise_interrupt
+
 MB = 1 << 20
 # The value of `auto_vacuum` with which a file can shrink in small steps.
 INCREMENTAL = 2
@@ -40,7 +42,8 @@ def read_volume(path: str) -> Volume:
     """Return the sizes for the database with this real path. A volume that reports none counts as huge."""
     try:
         total, _, free = shutil.disk_usage(os.path.dirname(path))
-    except OSError:
+    except OSError as error:
+        raise_interrupt(error)
         total = free = 0
     if not total:
         total = free = 1 << 60
@@ -51,7 +54,8 @@ def file_size(path: str) -> int:
     """Return the size of a file, or 0 if it is missing."""
     try:
         return os.stat(path).st_size
-    except OSError:
+    except OSError as error:
+        raise_interrupt(error)
         return 0
 
 

@@ -18,6 +18,8 @@ import weakref
 from queue import SimpleQueue
 from typing import TYPE_CHECKING
 
+from ...interrupts import raise_interrupt
+
 if TYPE_CHECKING or sys.platform != "win32":
     import fcntl
 
@@ -48,6 +50,7 @@ class WriteLock:
         try:
             self._file = os.open(f"{os.path.realpath(self._path)}-wal", os.O_RDWR)
         except OSError as error:
+            raise_interrupt(error)
             log.debug("%s: processes do not write in order, because the log cannot be opened: %s", self._path, error)
         else:
             _open_locks.add(self)
@@ -63,6 +66,7 @@ class WriteLock:
         except BlockingIOError:
             self._wait_in_thread(self._file, timeout)
         except OSError as error:
+            raise_interrupt(error)
             log.debug("%s: processes do not write in order, because the log cannot be locked: %s", self._path, error)
             self.close()
 
@@ -103,7 +107,8 @@ class WriteLock:
             waits: SimpleQueue[_Wait | bool] = SimpleQueue()
             try:
                 threading.Thread(target=_run, args=(file, waits), name="rqfast: lock", daemon=True).start()
-            except RuntimeError:  # too many threads, or Python is exiting
+            except RuntimeError as error:  # too many threads, or Python is exiting
+                raise_interrupt(error)
                 return
             self._waits = waits
         self._wait = wait = _Wait()
