@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 from ..backends.sqlite.connection_class import CONNECTION
+from ..backends.sqlite.unwrapped import unwrapped
 from ..backends.sqlite.write_lock import WriteLock
 from ..errors import RqfastError, SchemaError, Unavailable
 from .backup_check import SQL as SQL
@@ -43,6 +44,7 @@ def opened(path: Path, mode: str = "mode=rw", *, name: str | None = None) -> Ite
     uri = uri if uri.startswith("file:///") else uri.replace("//", "////", 1)
     try:
         db = sqlite3.connect(f"{uri}?{mode}", uri=True, timeout=BUSY_TIMEOUT, isolation_level=None, factory=CONNECTION)
+        db = unwrapped(db)
         with closing(db):
             if sys.version_info >= (3, 12):
                 # Apple's SQLite starts in this mode, where `PRAGMA writable_schema` does nothing.

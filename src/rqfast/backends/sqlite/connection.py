@@ -23,6 +23,7 @@ from ..locks import release_held
 from .connection_class import CONNECTION
 from .errors import is_busy
 from .files import OpenFiles, require_file, restore_locks
+from .unwrapped import unwrapped
 from .write_lock import WriteLock
 
 T = TypeVar("T")
@@ -231,13 +232,15 @@ class Connection:
             require_file(self._path)
         try:
             # A signal handler may fork inside this call. That is safe, because SQLite has not locked the file yet.
-            db = self._db = sqlite3.connect(
-                self._path,
-                timeout=min(self._busy_timeout, MAX_BUSY_TIMEOUT),
-                isolation_level=None,
-                check_same_thread=False,
-                cached_statements=256,
-                factory=CONNECTION,
+            db = self._db = unwrapped(
+                sqlite3.connect(
+                    self._path,
+                    timeout=min(self._busy_timeout, MAX_BUSY_TIMEOUT),
+                    isolation_level=None,
+                    check_same_thread=False,
+                    cached_statements=256,
+                    factory=CONNECTION,
+                )
             )
             if self._is_file:
                 self._process.open.add(self)
