@@ -126,6 +126,15 @@ def test_backup_and_restore(start: str, tmp_path: Path) -> None:
     run(tmp_path, start + MAINTENANCE)
 
 
+def test_the_log_of_a_worker_stays_on_stderr(tmp_path: Path) -> None:
+    pytest.importorskip("typer")
+    (tmp_path / "jobs.py").write_text(
+        "import rqfast; worker = rqfast.Worker('q.db'); worker.subscriber()(lambda n: None)"
+    )
+    ran = run_python(tmp_path, "-c", INSTRUMENT + COMMAND + "command('work', 'jobs:worker', '--create', '--burst')")
+    assert ran.returncode == 0 and ran.stderr.count("worker 'worker' serves") == 1, ran.stderr
+
+
 def test_a_worker(place: Place, tmp_path: Path) -> None:
     run(tmp_path, INSTRUMENT + WORKER, place.url, place.queue)
 

@@ -35,6 +35,8 @@ class DefaultLog(ExitStack):
         # called the command may have chosen it already.
         if logging.root.level == logging.WARNING and not self._has_users_handler():
             self._set_level(logging.root, self._level)
+        if any(map(_is_of_opentelemetry, logging.root.handlers)):  # It turns off the last resort.
+            self._add_handler()
 
     def after_import(self) -> None:
         """Apply --log-level. If the module has a handler and a lower level, its own lines keep that."""
@@ -64,7 +66,7 @@ class DefaultLog(ExitStack):
             if sys._getframe(1).f_globals is vars(logging):
                 self._has_logged_early = True
                 return self._add_handler()
-            if not self._has_started and logging.root.handlers == [self._handler]:
+            if not self._has_started and _root_handlers() == [self._handler]:
                 logging.root.removeHandler(self._handler)
             return basic_config(**options)
 
@@ -82,7 +84,7 @@ class DefaultLog(ExitStack):
         logger.setLevel(level)
 
     def _has_users_handler(self) -> bool:
-        return any(one is not self._handler and type(one) is not logging.NullHandler for one in logging.root.handlers)
+        return any(one is not self._handler and type(one) is not logging.NullHandler for one in _root_handlers())
 
     def _is_unwritten(self, record: logging.LogRecord) -> bool:
         """Return whether no handler of the user replaces ours: one of the root logger, or one for the terminal.
@@ -97,6 +99,15 @@ class DefaultLog(ExitStack):
             and one.filter(record)
             for one in _handlers_of(record.name)
         )
+
+
+def _is_of_opentelemetry(handler: logging.Handler) -> bool:
+    return type(handler).__module__.startswith("opentelemetry.")
+
+
+def _root_handlers() -> list[logging.Handler]:
+    """Leave out the handler that OpenTelemetry's instrumentation adds. It exports the log, and does not replace it."""
+    return [one for one in logging.root.handlers if not _is_of_opentelemetry(one)]
 
 
 def _handlers_of(name: str) -> Iterator[logging.Handler]:
