@@ -146,7 +146,10 @@ class RqfastBroker(AsyncBroker):
         await super().shutdown()
         self._stopping.set()
         if self._extending is not None:
-            await asyncio.to_thread(self._extending.join, STOP_TIMEOUT)
+            # Tasks may fill the loop's default executor, so do not join the thread there.
+            end = time.monotonic() + STOP_TIMEOUT
+            while self._extending.is_alive() and time.monotonic() < end:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
             self._extending = None
         if "queue" in vars(self):
             async with vars(self).pop("queue") as queue:

@@ -36,6 +36,7 @@ from ..backends.clock import QueueClock
 from ..backends.locks import NonReentrantLock
 from ..backends.sqlite.database import MAX_BATCH_SIZE, SqliteDatabase
 from ..backends.sqlite.user_connection import UserConnectionPublisher
+from ..backends.threads import NoThread
 from ..errors import Closed, LeaseLost, OutcomeUnknown, RqfastError, Unavailable
 from ..sql import Statements
 from ..sql.user_statements import for_sqlite
@@ -140,8 +141,7 @@ class BlockingSqliteDispatcher:
 
     def send_rows_later(self, stream: RowStream) -> None:
         """See `Sender`."""
-        # CPython 3.12 starts no threads at the end of a program: https://github.com/python/cpython/issues/113964
-        with suppress(RuntimeError):
+        with suppress(NoThread):
             self._runner.call_later(LINGER, partial(self.send_rows, stream))
 
     def needs_pause(self) -> bool:
@@ -168,7 +168,7 @@ class BlockingSqliteDispatcher:
             # This wait has a time limit, and a locked file could block this thread beyond it. So let the delivery
             # thread run the batch.
             self._caller_runs_until = -math.inf
-            with suppress(RuntimeError):
+            with suppress(NoThread):
                 self._runner.want()
             outgoing.sleep(step)
             return
@@ -275,7 +275,7 @@ class BlockingSqliteDispatcher:
             self._retry_at = time.monotonic() + RETRY_DELAY
         if must_pause and has_unclaims:
             # No caller waits for the batch's unclaims, so none would try them again. Let the delivery thread do it.
-            with suppress(RuntimeError):
+            with suppress(NoThread):
                 self._runner.want()
 
     def _recover(self, batch: Batch) -> None:
@@ -459,7 +459,7 @@ class BlockingSqliteDispatcher:
         elif self._is_waited_for() and not self.closed:
             # The interrupted claim may have committed. Only the next `_run_batch` finds its leases and unclaims them,
             # and the program may make no further call. So wake the delivery thread.
-            with suppress(RuntimeError):
+            with suppress(NoThread):
                 self._runner.want()
 
     def _run_timers(self) -> None:

@@ -54,11 +54,11 @@ async def download(database: AdminConnection, copy: Path, progress: Progress) ->
             async with client.session.get(node + BACKUP, allow_redirects=False, timeout=TIMEOUT) as reply:
                 if problem := await _problem(reply, node, "backup"):
                     continue
-                with await asyncio.to_thread(copy.open, "wb") as file:
+                with copy.open("wb") as file:
                     async for chunk in reply.content.iter_chunked(CHUNK):
                         file.write(chunk)
                         progress("Downloading", file.tell(), reply.content_length)
-                if not await asyncio.to_thread(_ends_with_error, copy):
+                if not _ends_with_error(copy):
                     return
                 problem = "it stopped in the middle; see the log of the leader"
         except _NETWORK_ERRORS as error:
@@ -119,7 +119,7 @@ async def load(database: AdminConnection, copy: Path, progress: Progress) -> Non
 async def _upload(client: RqliteClient, node: str, copy: Path, progress: Progress) -> str:
     """Send the file. Return why that failed, or ""."""
     await _require_permission(client, node)
-    size = (await asyncio.to_thread(copy.stat)).st_size
+    size = copy.stat().st_size  # noqa: ASYNC240 - the loop has nothing else to do
     try:
         async with (
             asyncio.timeout(MAX_SILENCE) as silence,
@@ -172,7 +172,7 @@ async def _prepare(database: AdminConnection, copy: Path) -> str:
 
 
 async def _chunks(copy: Path, total: int, progress: Progress, silence: asyncio.Timeout) -> AsyncIterator[bytes]:
-    with await asyncio.to_thread(copy.open, "rb") as file:
+    with copy.open("rb") as file:
         while chunk := file.read(CHUNK):
             silence.reschedule(asyncio.get_running_loop().time() + MAX_SILENCE)
             yield chunk

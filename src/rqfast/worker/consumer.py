@@ -100,7 +100,7 @@ class Consumer:
         holds_ahead = type(self._room) is not Room or subscription.run is not None
         crashes = CrashCounter(subscription, source, self.settler, holds_ahead)
         self.work: Work = Work(subscription, source, visibility, events, self.settler, self.held, crashes, self.notify)
-        self.slots: Slots = Slots(self.work, self._room.slots, shared.on_fatal)
+        self.slots: Slots = Slots(self.work, self._room.slots, shared.threads, shared.on_fatal)
         self.claims: int = 0
         self._task: asyncio.Task[None] | None = None
         self._interrupted: asyncio.Task[None] | None = None
@@ -216,7 +216,8 @@ class Consumer:
         waiting = self.held.messages if self.subscription.batch else len(self.held)
         waiting += self._in_flight.asked + len(self._adopted) + self.settler.unfinished
         slots = self.slots
-        wanted = self._room.wanted(slots.count, waiting, settled, slots.take_slot_seconds(), self._in_flight.trip)
+        occupied = slots.count + slots.lacking
+        wanted = self._room.wanted(occupied, waiting, settled, slots.take_slot_seconds(), self._in_flight.trip)
         if self._room.needs_limits:
             self.held.read_limits()
         limit, batch = self._size.limit, self.subscription.batch or 1

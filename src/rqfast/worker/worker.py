@@ -26,6 +26,7 @@ from ..transport.aio import AsyncTransport, PendingConnection
 from ..transport.connect import TRANSPORT_OPTIONS, connect_async
 from ..transport.types import WorkerOptions
 from .call.threads import run_on_loop
+from .lifecycle.executor import lasting_executor
 from .lifecycle.running_worker import RunningWorker
 from .lifecycle.schedules import Schedule, with_payload
 from .lifecycle.signals import stop_on_signals
@@ -303,7 +304,7 @@ class Worker(OldWorker, ProcessBound):
         loop = asyncio.new_event_loop()
         try:
             asyncio.set_event_loop(loop)
-            with stop_on_signals(loop, self._on_signal):
+            with stop_on_signals(loop, self._on_signal), lasting_executor(loop):
                 # A subclass may have a `serve` without arguments.
                 return loop.run_until_complete(self.serve(burst=burst) if burst else self.serve())
         finally:

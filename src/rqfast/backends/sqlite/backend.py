@@ -7,6 +7,7 @@ import math
 import os
 from collections.abc import Callable, Hashable
 from contextlib import AbstractContextManager, nullcontext, suppress
+from functools import partial
 from time import sleep
 from typing import Any, TypeVar
 
@@ -19,6 +20,7 @@ from ..clock import QueueClock
 from ..commit_watch import CommitWatch
 from ..hub.client import HubClient
 from ..hub.connection import MAX_SILENCE
+from ..threads import NoThread
 from .database import MAX_BATCH_SIZE, SqliteDatabase
 from .database_thread import DatabaseThread
 from .user_connection import UserConnectionPublisher
@@ -112,7 +114,7 @@ class SqliteBackend(Backend):
 
     Args:
         hub: the socket of the hub, None for none.
-        thread: the thread that runs all writes. Clones share it, and the connection.
+        original: the backend that this one is a clone of. They share their threads and connections.
     """
 
     is_replicated = False
@@ -120,12 +122,17 @@ class SqliteBackend(Backend):
     prepare_statement = staticmethod(for_sqlite)
     timeout = float("inf")
 
-    def __init__(self, database: SqliteDatabase, hub: str | None = None, thread: DatabaseThread | None = None) -> None:
+    def __init__(self, database: SqliteDatabase, hub: str | None = None, original: SqliteBackend | None = None) -> None:
         self._database = database
-        self._is_clone = thread is not None
+        self._is_clone = original is not None
         self._pid = os.getpid()
-        self._thread = thread or DatabaseThread()
-        self._slow_read = asyncio.Lock()
+        self._thread: DatabaseThread = DatabaseThread() if original is None else original._thread
+        # One for quick reads and one for slow reads, as the database has a connection for each kind.
+        self._readers: list[DatabaseThread] = (
+            [DatabaseThread("rqfast-sqlite-reads") for _ in ("quick", "slow")]
+            if original is None
+            else original._readers
+        )
         self._user_connections = UserConnectionPublisher(database)
         self.outage_timeout: float = database.busy_timeout
         self.key: Hashable = database.key
@@ -163,9 +170,8 @@ class SqliteBackend(Backend):
         return self._user_connections.publish(operation, connection)
 
     def clone(self) -> SqliteBackend:
-        """Return a clone that shares the writing thread. A forked child has lost that thread, and gets a new one."""
-        thread = self._thread if self._pid == os.getpid() else None
-        return SqliteBackend(self._database, self.hub.path, thread)
+        """Return a clone that shares the threads. A forked child has lost those, and gets new ones."""
+        return SqliteBackend(self._database, self.hub.path, self if self._pid == os.getpid() else None)
 
     async def open(self) -> None:
         # A transport can be created before a fork and opened after it.
@@ -199,12 +205,13 @@ class SqliteBackend(Backend):
 
     async def query(self, query: Query[R]) -> R:
         """Reads have their own connection and thread, except for a database in memory."""
-        thread = None if self._database.reads_apart else self._thread
-        # Slow reads share one connection, so let them wait here. If they waited in the loop's default executor, they
-        # could occupy all its threads.
-        async with self._slow_read if query.may_be_slow else nullcontext():
-            rows = await asyncio.get_running_loop().run_in_executor(thread, self._database.ask, query)
-        return query.answer(rows)
+        loop, read = asyncio.get_running_loop(), partial(self._database.ask, query)
+        thread = self._readers[query.may_be_slow] if self._database.reads_apart else self._thread
+        try:
+            reading = loop.run_in_executor(thread, read)
+        except NoThread:
+            reading = loop.run_in_executor(self._thread, read)
+        return query.answer(await reading)
 
     @property
     def database_id(self) -> str:
@@ -222,4 +229,5 @@ class SqliteBackend(Backend):
         await self.hub.close()
         if not self._is_clone:
             await asyncio.get_running_loop().run_in_executor(self._thread, self._database.close)
-            self._thread.shutdown(wait=False)
+            for thread in (self._thread, *self._readers):
+                thread.shutdown(wait=False)

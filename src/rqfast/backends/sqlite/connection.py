@@ -7,8 +7,6 @@ thread uses a connection, and closes all files. Both processes open them again w
 
 from __future__ import annotations
 
-# Its fork hook takes a lock. Hooks run in reverse order, so this import lets ours wait without that lock.
-import concurrent.futures.thread  # noqa: F401
 import gc
 import os
 import sqlite3
@@ -19,6 +17,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from ...errors import OutcomeUnknown
+from ...interrupts import raise_interrupt
 from ..locks import release_held
 from .connection_class import CONNECTION
 from .errors import is_busy
@@ -330,6 +329,11 @@ def _after_fork_in_child() -> None:
 
 
 if hasattr(os, "register_at_fork"):
+    # Its fork hook takes a lock. Hooks run in reverse order, so this import lets ours wait without that lock.
+    try:
+        import concurrent.futures.thread  # noqa: F401
+    except RuntimeError as refused:  # Python refuses this import once the main thread has ended.
+        raise_interrupt(refused)
     os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)
     # A signal that arrives during the fork can end the first hook at its first line. All threads would wait forever.
     os.register_at_fork(after_in_parent=_after_fork_in_parent)

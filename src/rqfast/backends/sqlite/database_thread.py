@@ -1,4 +1,4 @@
-"""The thread that runs the transactions of an event loop."""
+"""The threads that run the transactions and reads of an event loop."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from queue import Empty, SimpleQueue
 from typing import Any, ParamSpec, TypeAlias, TypeVar
 
 from ..commit_watch import CHECK_INTERVAL
+from ..threads import start_thread
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -24,12 +25,14 @@ Check: TypeAlias = Callable[[], bool]
 
 
 class DatabaseThread(Executor):
-    """A single thread that writes to a SQLite file. It starts with its first work.
+    """A single thread that uses a connection to a SQLite file. It starts with its first work.
 
-    Unlike a `ThreadPoolExecutor`, it still works when the interpreter exits, because open queues are closed then.
+    Handlers may fill the loop's default executor, and a `ThreadPoolExecutor` refuses work once the main thread has
+    ended. This thread has neither problem.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, name: str = "rqfast-sqlite") -> None:
+        self._name = name
         self._reset()
 
     def _reset(self) -> None:
@@ -42,18 +45,25 @@ class DatabaseThread(Executor):
         weakref.finalize(self, self._work.put, None).atexit = False
 
     def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
-        """See `Executor.submit`."""
+        """See `Executor.submit`. After `NoThread`, the work does not run."""
+        self.start()
+        future: Future[R] = Future()
+        self._work.put((future, partial(fn, *args, **kwargs)))
+        return future
+
+    def start(self) -> None:
+        """Start the thread unless it runs."""
         if self._pid != os.getpid():
             # The thread and its work stay with the parent.
             self._reset()
-        future: Future[R] = Future()
-        self._work.put((future, partial(fn, *args, **kwargs)))
         with self._starting:
             if self._thread is None:
-                arguments = self._work, self._checks
-                self._thread = threading.Thread(target=_run, args=arguments, name="rqfast-sqlite", daemon=True)
-                self._thread.start()
-        return future
+                thread = threading.Thread(target=_run, args=(self._work, self._checks), name=self._name, daemon=True)
+                try:
+                    start_thread(thread)
+                finally:
+                    # After an interrupt, it may run all the same. A second thread would change the order of the work.
+                    self._thread = thread if thread in threading.enumerate() else None
 
     @contextmanager
     def checking(self, check: Check) -> Iterator[None]:

@@ -18,9 +18,9 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
-from ...interrupts import raise_interrupt
 from ...sql import Statements
 from ...sql.names import harel_prefix, table_names
+from ..threads import NoThread, start_thread
 from .connection import Connection
 from .errors import is_busy, is_full
 from .reserve import is_low, spare_room
@@ -186,14 +186,12 @@ class Shrinker:
 
     def watch(self, db: sqlite3.Connection) -> None:
         """Start the thread if the files are large. It raises no error, because it follows a commit."""
-        try:
+        with suppress(sqlite3.Error, NoThread):
             if not self._is_running and self._is_large(db):
                 self._pid, self._stop = os.getpid(), SimpleQueue()
                 self._thread = threading.Thread(target=self._run, args=(self._stop,), name="rqfast: shrink")
                 self._thread.daemon = True
-                self._thread.start()
-        except (sqlite3.Error, RuntimeError) as error:  # too many threads, or Python is exiting
-            raise_interrupt(error)
+                start_thread(self._thread)
 
     def note_added(self, db: sqlite3.Connection, size: int) -> None:
         """Note a commit with `size` new bytes. Like `watch`, it raises no error."""

@@ -19,6 +19,7 @@ from queue import SimpleQueue
 from typing import TYPE_CHECKING
 
 from ...interrupts import raise_interrupt
+from ..threads import NoThread, start_thread
 
 if TYPE_CHECKING or sys.platform != "win32":
     import fcntl
@@ -106,9 +107,8 @@ class WriteLock:
         if self._waits is None:
             waits: SimpleQueue[_Wait | bool] = SimpleQueue()
             try:
-                threading.Thread(target=_run, args=(file, waits), name="rqfast: lock", daemon=True).start()
-            except RuntimeError as error:  # too many threads, or Python is exiting
-                raise_interrupt(error)
+                start_thread(threading.Thread(target=_run, args=(file, waits), name="rqfast: lock", daemon=True))
+            except NoThread:
                 return
             self._waits = waits
         self._wait = wait = _Wait()

@@ -16,6 +16,7 @@ from itertools import islice
 from pathlib import Path
 from types import FrameType
 
+from ...backends.threads import NoThread, start_thread
 from ..common.exit_codes import FAILED, OK, USAGE
 from ..common.supervised import Child
 
@@ -195,7 +196,8 @@ class Supervisor:
             log.warning("process %d %s, restarting in %.1f s", slot.number, _describe_exit(code), delay)
             if process.worker_id:
                 slot.releasing = threading.Thread(target=self._release_leases, args=(process.worker_id,), daemon=True)
-                slot.releasing.start()
+                with suppress(NoThread):  # The leases expire by themselves.
+                    start_thread(slot.releasing)
 
     def _give_up(self, slot: ProcessSlot, code: int) -> None:
         """Stop restarting a process that has logged why it cannot start. Only a change of the code can help."""

@@ -24,6 +24,7 @@ from ..._core import (
     unclaim,
 )
 from ...backends.base import Backend, Query
+from ...backends.threads import start_thread
 from ...call_future import cancel_tasks
 from ...errors import Closed, OutcomeUnknown, RqfastError
 from ...sql import Statements
@@ -290,10 +291,9 @@ class BlockingClaimAhead:
         if len(leases) > 1:
             if not self._is_started:
                 self._is_started = True
-                # Start the writer thread now, because `close` needs it for the unclaims and may run at the end of the
-                # program. CPython 3.12 starts no threads then: https://github.com/python/cpython/issues/113964
+                # Start the writer thread now, because `close` needs it for the unclaims and must not fail.
                 self._start_writer()
-                threading.Thread(target=self._watch, name="rqfast: claim_ahead", daemon=True).start()
+                start_thread(threading.Thread(target=self._watch, name="rqfast: claim_ahead", daemon=True))
             elif self._is_idle:
                 self._wake.put(None)
         return lease

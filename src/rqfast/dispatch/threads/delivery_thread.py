@@ -10,6 +10,7 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 
 from ...backends.locks import NonReentrantLock
+from ...backends.threads import start_thread
 from ...errors import RqfastError
 
 
@@ -57,7 +58,7 @@ class DeliveryThread:
     def _start(self) -> None:
         if self._is_asleep():
             self._thread = threading.Thread(target=self._run, name="rqfast: publish_soon", daemon=True)
-            self._thread.start()
+            start_thread(self._thread)
 
     def stop(self) -> None:
         """Deliver the last results and end the thread."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
 import logging
 import threading
 import weakref
@@ -12,7 +11,10 @@ from concurrent import futures
 from typing import Any
 
 from ..._core import BlockingResult
+from ...backends.threads import start_thread
 from ...errors import Closed
+from ...interrupts import raise_interrupt
+from .exit_hooks import at_exit
 from .greenlets import own_loop
 
 STOP_TIMEOUT, TIDY_TIMEOUT = 5.0, 0.2
@@ -23,10 +25,12 @@ log: logging.Logger = logging.getLogger("rqfast")
 _ending: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 
 
-@atexit.register
 def _wait_for_dropped() -> None:
     for thread in list(_ending):
         thread.join()
+
+
+at_exit(_wait_for_dropped, _wait_for_dropped)
 
 
 def new_slot() -> BlockingResult:
@@ -44,13 +48,14 @@ class LoopThread:
 
     Raises:
         OSError: the loop cannot be opened, as in a process that has too many open files.
+        NoThread: the thread cannot start.
     """
 
     def __init__(self) -> None:
         self._started = new_slot()
         self._cancelled: weakref.ref[asyncio.Task[Any]] | None = None
         self._thread = threading.Thread(target=self._run, name="rqfast-loop", daemon=True)
-        self._thread.start()
+        start_thread(self._thread)
         self.loop: asyncio.AbstractEventLoop = self.wait(self._started)
 
     def _run(self) -> None:
@@ -120,7 +125,8 @@ class LoopThread:
         """Schedule a callback from any thread. Return False if the loop has ended."""
         try:
             self.loop.call_soon_threadsafe(callback, *arguments)
-        except RuntimeError:
+        except RuntimeError as error:
+            raise_interrupt(error)
             return False
         return True
 

@@ -84,7 +84,7 @@ class DirectCalls:
         return attempt
 
     def _end(
-        self, delivery: Delivery, attempt: Attempt, result: object, error: BaseException | None
+        self, delivery: Delivery, attempt: Attempt, result: object, error: BaseException | None, is_last: bool = False
     ) -> Delivery | None:
         """Acknowledge a message and return the next one. Return None if the slot must wake."""
         if not attempt.end_directly(result, error) or self._is_cancelled:
@@ -92,7 +92,7 @@ class DirectCalls:
         delivery.outcome = ACK
         delivery.end()
         self.attempt = None
-        following = self.delivery = self._supply.take_direct()
+        following = self.delivery = None if is_last else self._supply.take_direct()
         if following is not None:
             following.task = self._slot
         # After the last message, the slot notifies the claim loop. That can then claim for this slot too.
@@ -127,8 +127,10 @@ class ThreadCalls(DirectCalls):
             if attempt is None:
                 return
             result, error = copy_context().run(attempt.call_in_thread, payload)
+            # If threads are lacking, other slots need their turn.
+            is_last = delivery.threads.waiting > 0
             with lock:
-                delivery = None if self._is_cancelled else self._end(delivery, attempt, result, error)
+                delivery = None if self._is_cancelled else self._end(delivery, attempt, result, error, is_last)
 
 
 class TaskCalls(DirectCalls):

@@ -15,6 +15,7 @@ from ..work import Work
 from .handler import HandlerRunner
 from .list_calls import ListCalls
 from .single_calls import SingleCalls
+from .threads import DaemonThreadPool
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -29,11 +30,14 @@ class Slots:
         stopping: set when the worker stops. A cancelled handler then ends its slot, not just its call.
     """
 
-    def __init__(self, work: Work, size: int, on_fatal: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self, work: Work, size: int, threads: DaemonThreadPool, on_fatal: Callable[[BaseException], None]
+    ) -> None:
         subscription = self._subscription = work.subscription
         self.work = work
         self._on_fatal = on_fatal
         self._size = size
+        self._threads = None if subscription.signature.is_async else threads
         self._batch = subscription.batch or 1
         self._held, self._settler = work.held, work.settler
         self._tasks: set[asyncio.Task[None]] = set()
@@ -49,9 +53,16 @@ class Slots:
         """How many slots are in use."""
         return len(self._tasks)
 
+    @property
+    def lacking(self) -> int:
+        """How many slots cannot be used, because the process cannot start threads for them."""
+        threads = self._threads
+        return 0 if threads is None or threads.max_callers >= self._size else self._size - int(threads.max_callers)
+
     def fill(self) -> None:
         """Give held messages to the free slots."""
-        while self.count < self._size and (deliveries := self._held.take(self._batch)):
+        size = self._size - self.lacking
+        while self.count < size and (deliveries := self._held.take(self._batch)):
             work = self._work(deliveries, self._count_time() - self._free_since.popleft())
             # A task factory might start it at once.
             task = asyncio.Task(work, name=f"rqfast: {self._subscription.name}")
@@ -74,10 +85,21 @@ class Slots:
         while deliveries:
             for delivery in deliveries:
                 delivery.task = task
-            await self._calls.run(deliveries, waited)
+            if self._threads is not None and not self._threads.is_free():
+                if self.count > self._size - self.lacking:
+                    self._settler.unclaim(deliveries)
+                    break
+                deliveries = await self._wait_for_thread(self._threads, deliveries)
+            if deliveries:
+                await self._calls.run(deliveries, waited)
             deliveries, waited = self._held.take(self._batch), 0.0
         if task in self._tasks:
             self._release(task)
+
+    async def _wait_for_thread(self, threads: DaemonThreadPool, deliveries: list[Delivery]) -> list[Delivery]:
+        """Wait before the attempt begins. Return the messages that may still start, and unclaim the others."""
+        await threads.wait(lambda: any(map(self.work.is_callable, deliveries)))
+        return [one for one in deliveries if self.work.may_call(one)]
 
     def _release(self, task: asyncio.Task[None]) -> None:
         self._free_since.append(self._count_time())

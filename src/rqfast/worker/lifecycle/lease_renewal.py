@@ -182,10 +182,13 @@ class LeaseRenewer:
         if thread is None:
             return
         closing = asyncio.run_coroutine_threadsafe(self._close(), thread.loop)
-        with contextlib.suppress(TimeoutError):
+        try:
             async with asyncio.timeout(STOP_TIMEOUT):
                 await asyncio.wrap_future(closing)
-        await asyncio.to_thread(thread.stop)
+        except TimeoutError:
+            thread.loop.call_soon_threadsafe(thread.loop.stop)
+        else:
+            thread.stop()  # Its loop is idle, so it ends at once.
 
 
 def _on_loop(work: Work, function: Callable[[Any], None], argument: Any) -> None:

@@ -71,7 +71,7 @@ class RunningWorker:
         self._drain_until = -math.inf
         self._watching: asyncio.Task[None] | None = None
         self._error: BaseException | None = None
-        self._threads = DaemonThreadPool(self.loop, f"rqfast-{worker.name}", self._count_discarded)
+        self._threads = DaemonThreadPool(self.loop, f"rqfast-{worker.name}", self._count_discarded, self._on_fatal)
         limits = KnownLimits(transport.worker_api.statements)
         self._shared = Shared(self.hooks, self._threads, Quarantine(self._on_fatal), limits, self._on_fatal)
         self.lease_renewer: LeaseRenewer = LeaseRenewer(transport)

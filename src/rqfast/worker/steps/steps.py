@@ -257,7 +257,14 @@ class Steps(RunningSteps):
 
     async def _run_in_thread(self, step: StepCall) -> Any:
         """Call a plain function and save its result. If that is an awaitable, return it instead."""
-        result = await step.delivery.threads.run(partial(self._call_function, step))
+        threads = step.delivery.threads
+        if not threads.is_free():
+            # The handler's timeout does not count this wait.
+            with step.delivery.progress.waiting_for_queue():
+                await threads.wait(lambda: step.task is not None)
+            if step.task is None:
+                return None  # The caller was cancelled.
+        result = await threads.run(partial(self._call_function, step))
         if not isawaitable(result):
             await save_step(step.delivery, step, result)
             return None

@@ -15,9 +15,12 @@ import time
 from contextlib import suppress
 from typing import NamedTuple
 
+from ...threads import NoThread, start_thread
+
 # If a lookup takes longer than this many seconds, another one may start next to it.
 HANGS_AFTER = 5.0
 MAX_THREADS = 4
+THREAD_NAME = "rqfast: name lookup"
 
 
 class Address(NamedTuple):
@@ -39,7 +42,7 @@ class HostName:
         self._host = host
         self.addresses: list[Address] = []
         self.error = OSError("the name has no address")
-        self._addresses_asked_at = -math.inf
+        self._addresses_asked_at = self._blocked_until = -math.inf
         self.forget_threads()
 
     def forget_threads(self) -> None:
@@ -65,10 +68,14 @@ class HostName:
             self._threads += 1
             asked_at = self._asked_at = time.monotonic()
         try:
-            threading.Thread(target=self._look_up, args=(asked_at,), name="rqfast: name lookup", daemon=True).start()
-        except RuntimeError as error:
-            # The process is exiting, or has too many threads.
-            self._finish(asked_at, OSError(f"cannot look up the name: {error}"))
+            start_thread(threading.Thread(target=self._look_up, args=(asked_at,), name=THREAD_NAME, daemon=True))
+        except NoThread as error:
+            # A lookup in this thread blocks its loop. So make few of them, or a slow name server would stop all work.
+            if asked_at - self._blocked_until < HANGS_AFTER:
+                self._finish(asked_at, OSError(f"cannot look up the name: {error}"))
+            else:
+                self._look_up(asked_at)
+                self._blocked_until = time.monotonic()
 
     async def wait(self, seconds: float | None = None) -> None:
         """Wait until a running lookup ends. It continues if the caller gives up, so the next caller gets its answer."""
