@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
 import warnings
 import weakref
 from collections.abc import Callable
@@ -12,8 +11,10 @@ from ..arguments import validation
 from ..arguments.database_url import DISCOVER_VARIABLE, TRIM_LOG_VARIABLE, is_on, parse_nodes
 from ..arguments.options import TransportOptions, split_options
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
+from ..dispatch.threads.exit_hooks import at_exit
 from ..encoding.process_bound import ProcessBound
 from ..errors import ConfigError, Unavailable
+from ..interrupts import raise_interrupt
 from ..texts.redaction import redact_options, redact_url
 from .aio import AsyncTransport, PendingConnection
 from .sync import Transport
@@ -27,10 +28,17 @@ RQLITE_OPTIONS: dict[str, Any] = {"auth": None, "ssl": None, "discover": True, "
 _open: weakref.WeakSet[RqliteTransport[Any]] = weakref.WeakSet()
 
 
-@atexit.register
+def _finish_all() -> None:
+    for transport in list(_open):
+        transport._dispatcher.outgoing.finish_at_exit()
+
+
 def _close_all() -> None:
     for transport in list(_open):
         transport._close().log_unreported()
+
+
+at_exit(_finish_all, _close_all)
 
 
 class RqliteTransport(Transport[T], ProcessBound, Generic[T]):
@@ -152,6 +160,7 @@ def make_backend(
     try:
         from ..backends.rqlite.backend import RqliteBackend
     except OSError as error:
+        raise_interrupt(error)
         # Such as a process that has too many open files.
         raise Unavailable(f"cannot open a connection: {error}") from error
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
 import logging
 import os
 import weakref
@@ -17,6 +16,7 @@ from ..backends.sqlite.backend import SqliteBackend
 from ..backends.sqlite.database import SYNCHRONOUS, SqliteDatabase
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
+from ..dispatch.threads.exit_hooks import at_exit
 from ..encoding.process_bound import ProcessBound
 from ..errors import ConfigError, RqfastError
 from ..texts.redaction import redact_url
@@ -47,7 +47,11 @@ def _close_dropped(reference: weakref.ref[BlockingSqliteDispatcher]) -> None:
         dispatcher.close_soon()
 
 
-@atexit.register
+def _finish_all() -> None:
+    for dispatcher in list(_open):
+        dispatcher.outgoing.finish_at_exit()
+
+
 def _close_all() -> None:
     for dispatcher in list(_open):
         try:
@@ -55,6 +59,9 @@ def _close_all() -> None:
         except RqfastError as error:
             log.error("%s: %s", dispatcher.name, error)
         dispatcher.outgoing.log_unreported()
+
+
+at_exit(_finish_all, _close_all)
 
 
 class SqliteTransport(Transport[T], ProcessBound, Generic[T]):

@@ -19,10 +19,13 @@ from ...arguments.options import TransportOptions
 from ...backends.locks import Sleepers, release_held
 from ...errors import LeaseLost, OutcomeUnknown
 from .child_exit import finish_before_exit
-from .outgoing import Outgoing, WaitUntil
+from .outgoing import Outgoing, WaitUntil, log_unreported
 from .waiters import Links
 
 log: logging.Logger = logging.getLogger("rqfast")
+
+# How many seconds after `timeout` the calls of an outage have surely failed.
+EXIT_SLACK = 5.0
 
 # From `concurrent.futures`.
 _PENDING, _FINISHED = "PENDING", "FINISHED"
@@ -104,6 +107,20 @@ class ThreadOutgoing(Outgoing):
         while not step.is_over() and (left := end - time.monotonic()) > 0:
             self.check_process()
             self._sleepers.sleep(min(left, 1.0), step.is_over)
+
+    def finish_at_exit(self) -> None:
+        """Wait for the calls in the background, and log those that have failed. The queue stays open.
+
+        The wait has a limit, because a callback may block their thread. Closing the queue finishes the rest.
+        """
+        if self.pid != os.getpid():
+            return
+        try:
+            self.run(self.finish(), lambda step: self.sleep(step._replace(seconds=self.timeout + EXIT_SLACK)))
+        except BaseException:
+            log_unreported(self.streams, self.name, self.pid)
+            raise
+        self.log_unreported()
 
     def check_process(self) -> None:
         if self.pid != os.getpid():
