@@ -29,6 +29,7 @@ from ..backends.base import Backend, Query
 from ..backends.clock import QueueClock
 from ..backends.locks import NonReentrantLock
 from ..errors import Closed, RqfastError, Unavailable
+from ..interrupts import raise_interrupt
 from ..sql import Statements
 from .async_dispatcher import DRAIN_TIMEOUT, Dispatcher
 from .claims.loop_claims import CLOSED
@@ -88,6 +89,7 @@ class BlockingLoopDispatcher:
         try:
             self._thread = LoopThread()
         except OSError as error:
+            raise_interrupt(error)
             raise Unavailable(f"no event loop could be opened ({error}); nothing was sent, try again") from error
         self._short_way = ShortWay(backend, self._dispatcher.sender, self._dispatcher.claims, self._thread)
         try:
@@ -137,9 +139,9 @@ class BlockingLoopDispatcher:
             wake = Wake()
             try:
                 self._thread.loop.call_soon_threadsafe(self._run_inbound, wake)
-            except RuntimeError:
-                raise Closed("this transport was closed") from None
-            except BaseException:
+            except BaseException as error:
+                if isinstance(error, RuntimeError) and self._thread.loop.is_closed():
+                    raise Closed("this transport was closed") from None
                 # A signal handler has raised, perhaps before the loop was notified. Notify it again, or the calls in
                 # `_inbound` would stay there until the program makes another call.
                 with contextlib.suppress(RuntimeError):

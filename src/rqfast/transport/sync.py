@@ -987,8 +987,9 @@ class Transport(Generic[T], metaclass=TransportType):
         """Close it, and leave the errors of calls in the background to the caller."""
         try:
             self._dispatcher.close()
-        except (KeyboardInterrupt, SystemExit, TimeoutError):
-            self._dispatcher.outgoing.log_unreported()
+        except BaseException as error:
+            if not isinstance(error, RqfastError):
+                self._dispatcher.outgoing.log_unreported()
             raise
         return self._dispatcher.outgoing
 

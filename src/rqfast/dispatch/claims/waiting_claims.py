@@ -24,6 +24,7 @@ from ..._core import (
 from ...backends.base import Backend, Query
 from ...call_future import cancel_tasks
 from ...errors import Closed, RqfastError
+from ...interrupts import raise_interrupt
 from . import notify
 from .calls import Calls
 from .claim_steps import ClaimSteps, FindWork, Next, RunTimers
@@ -189,7 +190,8 @@ class WaitingClaims:
         self._wakeup_scheduled = True
         try:
             loop.call_soon_threadsafe(self._wake)
-        except RuntimeError:
+        except RuntimeError as error:
+            raise_interrupt(error)
             # The loop was closed in the meantime, so no claim waits there.
             self._wakeup_scheduled = False
 
