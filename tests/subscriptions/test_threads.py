@@ -111,18 +111,21 @@ CAP = {"max_attempts": 2, "dead_letter": True}
     "options", [{}, {"timeout": 600}, {"prefetch": 50}, {"run": 3}, {"batch": 4}, {"batch": 4, "run": 2}], ids=str
 )
 def test_a_worker_continues_with_the_threads_that_it_has(place, limit, caplog, options):
-    worker, seen, three = place.worker(concurrency=40), [], threading.Barrier(3)
+    worker, seen, go = place.worker(concurrency=40), [], threading.Event()
 
-    @worker.subscriber(**CAP, **options)
     def handle(events, contexts):
-        if len(seen) < 3:
-            three.wait(SECONDS)
+        go.wait(SECONDS)
         seen.extend((one.group, one.id, one.attempt) for one in (contexts if "batch" in options else [contexts]))
+
+    handle.__annotations__["events"] = list[int] if "batch" in options else int
+    worker.subscriber(**CAP, **options)(handle)
 
     async def scenario():
         async with serving(worker):
             limit.left = 3
             await worker.transport.publish_many((f"g{n % 40}", n) for n in range(200))
+            await until(lambda: warnings(caplog), "the warning")
+            go.set()
             await until(lambda: worker.counts.acked == 200, "all messages")
 
     run(scenario())
@@ -158,8 +161,7 @@ def test_subscriptions_take_turns_with_one_thread(place, limit):
 
     @worker.subscriber(prefix="busy-", prefetch=50, **CAP)
     def busy(event, ctx: rqfast.Context):
-        if not mailed.is_set():
-            ctx.publish((ctx.group, event))
+        worker.publish(ctx.group, event)
 
     @worker.subscriber(group="mail", **CAP)
     def mail(event):

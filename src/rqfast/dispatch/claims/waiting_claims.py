@@ -191,9 +191,9 @@ class WaitingClaims:
         try:
             loop.call_soon_threadsafe(self._wake)
         except RuntimeError as error:
-            raise_interrupt(error)
             # The loop was closed in the meantime, so no claim waits there.
             self._wakeup_scheduled = False
+            raise_interrupt(error)
 
     def _wake(self) -> None:
         self._wakeup_scheduled = False

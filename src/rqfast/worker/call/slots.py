@@ -99,6 +99,7 @@ class Slots:
     async def _wait_for_thread(self, threads: DaemonThreadPool, deliveries: list[Delivery]) -> list[Delivery]:
         """Wait before the attempt begins. Return the messages that may still start, and unclaim the others."""
         await threads.wait(lambda: any(map(self.work.is_callable, deliveries)))
+        self.work.notify()  # If a new thread has started, there is room for more messages.
         return [one for one in deliveries if self.work.may_call(one)]
 
     def _release(self, task: asyncio.Task[None]) -> None:
