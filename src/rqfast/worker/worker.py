@@ -286,7 +286,7 @@ class Worker(OldWorker, ProcessBound):
     # -- running ------------------------------------------------------------------------------------------
 
     def run(self, *, burst: bool = False) -> Counts:
-        """Run until SIGTERM, SIGINT or `stop()`. A second signal stops at once.
+        """Run until SIGTERM, SIGINT, SIGHUP or `stop()`. A second signal stops at once, unless it is SIGHUP.
 
         Args:
             burst: also end when no message of the subscriptions is ready or running in this worker. It does not wait

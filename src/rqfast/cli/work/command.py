@@ -71,7 +71,7 @@ def work(
     supervised: Annotated[bool, typer.Option("--supervised", hidden=True)] = False,
     release_leases_of: Annotated[str | None, typer.Option(hidden=True, help="Id of a worker that died.")] = None,
 ) -> None:
-    """Run a worker until it gets SIGTERM or Ctrl-C.
+    """Run a worker until it gets SIGTERM, SIGHUP or Ctrl-C.
 
     Running handlers can then finish within the worker's grace period. A second signal stops them at once.
 

@@ -17,6 +17,7 @@ from pathlib import Path
 from types import FrameType
 
 from ...backends.threads import NoThread, start_thread
+from ...worker.lifecycle.signals import HANG_UPS, STOP_SIGNALS, catch_hang_up
 from ..common.exit_codes import FAILED, OK, USAGE
 from ..common.supervised import Child
 
@@ -35,7 +36,7 @@ FINISHED = 11
 # The exit code of one that could not start because the database is down. It is always replaced.
 NO_DATABASE = 12
 # The exit codes after a request to stop. A process that is still starting dies of the signal.
-STOPPED = (OK, FINISHED, NO_DATABASE, -signal.SIGTERM, -signal.SIGINT, 128 + signal.SIGINT)
+STOPPED = (OK, FINISHED, NO_DATABASE, 128 + signal.SIGINT, *(-number for number in STOP_SIGNALS + HANG_UPS))
 # If every process ends this often in a row before its worker has started, the supervisor gives up.
 MAX_FAILED_STARTS = 3
 
@@ -125,8 +126,9 @@ class Supervisor:
             hub: The address of a hub for the workers.
         """
         self._hub = hub
-        for number in (signal.SIGINT, signal.SIGTERM):
+        for number in STOP_SIGNALS:
             signal.signal(number, self._request_stop)
+        catch_hang_up(self._on_hang_up)
         while not self._stops and not all(slot.is_finished for slot in self._slots):
             self._supervise()
             time.sleep(POLL_INTERVAL)
@@ -139,6 +141,10 @@ class Supervisor:
 
     def _request_stop(self, number: int, frame: FrameType | None) -> None:
         self._stops += 1
+
+    def _on_hang_up(self) -> None:
+        # A terminal that closes can send several, so only the first one counts.
+        self._stops = self._stops or 1
 
     def _supervise(self) -> None:
         now = time.monotonic()
