@@ -18,6 +18,7 @@ from typing import Any
 
 from ...backends.threads import NoThread, start_thread
 from ...errors import RqfastError
+from ...texts.text import count
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -92,7 +93,8 @@ class DaemonThreadPool:
             start_thread(threading.Thread(target=self._serve, name=f"{self._name}-{self._count + 1}", daemon=True))
         except NoThread as error:
             if not self._refusal:
-                log.warning("the worker continues with %d threads for plain handlers: %s", self._count, error)
+                threads = count(self._count, "thread", "threads")
+                log.warning("the worker continues with %s for plain handlers: %s", threads, error)
             self._refusal, self.max_callers = str(error), self._count + 1
             return False
         self._count += 1
