@@ -32,9 +32,13 @@ def raise_interrupt(error: BaseException) -> None:
     Call it first in an `except` block that ignores its error, tries again, or raises another one. It does not look for
     exceptions from other threads, because an error of C code or of a future can look the same.
     """
-    for one in _with_causes(error):
-        if isinstance(one, LostInterrupt) or _is_from_handler(one):
-            raise one from one.__cause__  # The errors that wrapped it would only mislead.
+    if (interrupt := find_interrupt(error)) is not None:
+        raise interrupt from interrupt.__cause__  # The errors that wrapped it would only mislead.
+
+
+def find_interrupt(error: BaseException) -> BaseException | None:
+    """Return the exception that `raise_interrupt` would raise, or None."""
+    return next((one for one in _with_causes(error) if isinstance(one, LostInterrupt) or _is_from_handler(one)), None)
 
 
 def suspected_interrupt(error: BaseException) -> BaseException | None:

@@ -8,8 +8,10 @@ import itertools
 import json
 import pickle
 import signal
+import sqlite3
+import threading
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from decimal import Decimal
 from enum import Enum, StrEnum
@@ -19,6 +21,7 @@ from typing import Any
 import pytest
 
 import rqfast
+from rqfast.dispatch.producers.publish_many import GRACE
 from rqfast.observe import handling
 from tests.contract.at_line import run_at_line
 
@@ -186,6 +189,21 @@ def test_in_the_functions_of_an_import(queue: rqfast.Transport, limit: TimeLimit
         queue.publish_many([{}], group=lambda _: limit.expire("g"))
     with limit.reaches_caller():
         queue.publish_many([("g", 1)], progress=limit.expire)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("limit", [TimeoutError], indirect=True)
+def test_the_rows_that_were_taken_are_stored_first(tmp_path: Path, limit: TimeLimit) -> None:
+    """The file stays locked for longer than an import waits after Ctrl-C."""
+    with rqfast.connect(tmp_path / "queue.db", timeout=60) as queue:
+        with closing(sqlite3.connect(tmp_path / "queue.db", check_same_thread=False)) as other:
+            other.execute("BEGIN IMMEDIATE")
+            unlock = threading.Timer(3 * GRACE, other.rollback)
+            unlock.start()
+            with limit.reaches_caller():
+                queue.publish_many(("g", limit.expire(n) if n == 5 else n) for n in range(9))
+            unlock.join()
+        assert queue.stats().messages == 5
 
 
 def test_in_an_async_source(limit: TimeLimit) -> None:

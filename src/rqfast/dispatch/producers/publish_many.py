@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from ..._core import Bookmark, RowStream, Transaction
 from ...backends.base import Query
 from ...errors import InvalidMessage, PublishIncomplete, RqfastError
-from ...interrupts import raise_interrupt
+from ...interrupts import find_interrupt
 from ...texts.text import count
 from .outgoing import Outgoing, Steps, Wait, WaitUntil
 from .publish_soon_async import TaskOutgoing
@@ -75,6 +75,7 @@ class RowFeed:
         self._has_more = True
         self._error: Exception | None = None
         self._refusal: InvalidMessage | None = None
+        self._interrupt: BaseException | None = None
 
     @property
     def stored(self) -> int:
@@ -104,6 +105,9 @@ class RowFeed:
         """Take no more rows, because they have ended or because of an error. Those that were taken are still sent."""
         self._has_more = False
         self._error = self._error or error
+        if error is not None:
+            # Raise the exception of a signal handler only at the end, because a source may not have its rows again.
+            self._interrupt = self._interrupt or find_interrupt(error)
 
     # -- the steps --------------------------------------------------------------------------------------------
 
@@ -113,7 +117,6 @@ class RowFeed:
             if not self.stream.fill(rows):
                 self.stop()
         except Exception as error:
-            raise_interrupt(error)
             self.stop(error)
         self.send()
 
@@ -180,7 +183,6 @@ class RowFeed:
             try:
                 self._progress(self._reported)
             except Exception as error:
-                raise_interrupt(error)
                 self._progress = None
                 self.stop(error)
 
@@ -207,6 +209,9 @@ class RowFeed:
 
     def result(self) -> array[int]:
         """End the stream and return its seqs. Raise `PublishIncomplete` if an error stopped it."""
+        if self._interrupt is not None:
+            self.note(self._interrupt)
+            raise self._interrupt
         cause = self.stream.failures.error or self._error
         self.end()
         if self._refusal is not None:
@@ -346,6 +351,5 @@ async def _take_all(feed: RowFeed, items: AsyncIterable[Any], outgoing: TaskOutg
                     break
         feed.stop()
     except Exception as error:
-        raise_interrupt(error)
         feed.stop(error)
     feed.send()
