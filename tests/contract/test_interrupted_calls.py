@@ -89,7 +89,7 @@ CASES = {
 SINGLE_STEP = {
     "pause", "resume", "pause_queue", "resume_queue", "release", "delete", "dead_letter", "keep_history", "end_history",
     "limit", "limit_rate", "schedule", "unschedule", "pause_schedule", "resume_schedule", "correct_day", "run_timers",
-    "forget_import", "prune",
+    "forget_import", "prune", "release_held",
 }  # fmt: skip
 
 

@@ -9,7 +9,7 @@ datas: list[tuple[str, str]] = data_files()
 hiddenimports: list[str] = [
     # The imports of the core.
     "array", "binascii", "bisect", "copy", "dataclasses", "enum", "json", "orjson",
-    "rqfast.errors", "rqfast.texts.extras",
+    "rqfast.errors", "rqfast.interrupts", "rqfast.texts.extras",
     "rqfast.encoding.json_forms", "rqfast.encoding.model_json", "rqfast.encoding.object_fields",
     # Pickles of the first release name this module.
     "rqfast.model",
