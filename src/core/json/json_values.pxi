@@ -88,8 +88,6 @@ cdef object _without_enums(object value, int depth):
     # signal handler. If it raises, orjson 3.13 crashes the process.
     if not _may_have_enum(<PyObject*>value, depth):
         return value
-    if depth > MAX_ENUM_DEPTH:
-        raise TypeError("Recursion limit reached")
     if type(value) is dict:
         value = (<dict>value).copy()
         for name, item in (<dict>value).items():
@@ -108,7 +106,7 @@ cdef bint _may_have_enum(PyObject* value, int depth) except -1:
     if kind == <PyTypeObject*>str or kind == <PyTypeObject*>int or kind == <PyTypeObject*>float:
         return False
     if depth > MAX_ENUM_DEPTH:
-        return True
+        raise TypeError("Recursion limit reached")
     if kind == <PyTypeObject*>dict:
         while PyDict_Next(<object>value, &at, NULL, &item):
             if _may_have_enum(item, depth + 1):
