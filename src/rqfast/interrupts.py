@@ -75,7 +75,9 @@ def _is_own(frame: FrameType) -> bool:
 def _code_of(handler: object) -> object:
     if isinstance(handler, partial):
         return _code_of(handler.func)
-    return getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None)
+    code = getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None)
+    # All functions with the same decorator share the code of its wrapper. `_takes_frame` recognizes those handlers.
+    return None if code is None or code.co_flags & inspect.CO_VARARGS else code
 
 
 def _takes_frame(frame: FrameType) -> bool:

@@ -276,6 +276,18 @@ def test_an_error_of_c_code_is_no_interrupt(caplog: pytest.LogCaptureFixture) ->
     assert "hook Broken.published failed" in caplog.text
 
 
+def test_an_error_under_the_decorator_of_a_signal_handler_is_no_interrupt(queue: rqfast.Transport) -> None:
+    def logged(function):
+        return lambda *arguments: function(*arguments)
+
+    before = signal.signal(signal.SIGTERM, logged(print))
+    try:
+        with pytest.raises(rqfast.PublishIncomplete, match="invalid literal"):
+            queue.publish_many(("g", logged(int)(text)) for text in "12x")
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
 def handle_one(queue: rqfast.Transport) -> None:
     queue.publish("g", 1)
     if lease := queue.claim():
