@@ -23,6 +23,10 @@ def own(*_):
 
 if os.environ.get("OWN") == "import":
     signal.signal(signal.SIGHUP, own)
+if os.environ.get("OWN") == "chain":
+    @worker.on_startup
+    def chain(db):
+        former = signal.signal(signal.SIGHUP, lambda *given: (callable(former) and former(*given), own()))
 if os.environ.get("OWN") == "hook":
     worker.on_startup(lambda db: asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, own))
 
@@ -125,8 +129,8 @@ def test_sigterm_after_a_hang_up_stops_at_once(folder, way):
 
 @pytest.mark.parametrize(
     ("command", "own"),
-    [(["nohup", *WORK], ""), (["nohup", *WAYS["supervisor"]], ""), (WORK, "import"), (WORK, "hook")],
-    ids=["nohup", "supervisor under nohup", "own handler", "own handler from a hook"],
+    [(["nohup", *WORK], ""), (["nohup", *WAYS["supervisor"]], ""), (WORK, "import"), (WORK, "hook"), (WORK, "chain")],
+    ids=["nohup", "supervisor under nohup", "own handler", "own handler from a hook", "one that calls the former"],
 )
 def test_a_program_that_ignores_or_handles_it_continues(folder, command, own):
     with working(folder, command, OWN=own) as (_, process):

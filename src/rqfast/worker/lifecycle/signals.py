@@ -68,8 +68,10 @@ class _HangUp:
         self._callback = callback
 
     def __call__(self, number: int, frame: Any) -> None:
-        _leave_closed_terminal()
-        self._callback()
+        # The user's handler may call the one that it has replaced.
+        if isinstance(signal.getsignal(number), _HangUp):
+            _leave_closed_terminal()
+            self._callback()
 
 
 def catch_hang_up(callback: Callable[[], object]) -> None:
