@@ -57,6 +57,7 @@ def work():
         while threading.main_thread().is_alive():
             await asyncio.sleep(0.01)
         assert await asyncio.to_thread(abs, -event) == event
+        assert await asyncio.get_running_loop().run_in_executor(executor=None, func=int) == 0
         assert await asyncio.get_running_loop().getaddrinfo("127.0.0.1", 0)
 
     worker.on_startup(lambda db: started.set())

@@ -48,6 +48,8 @@ class Machine:
         replace(time, "time", lambda: epoch + self.now)
         replace(lease_renewal, "LoopThread", _loop_thread)
         replace(threads.DaemonThreadPool, "run", lambda pool, work: HandlerThread(pool.loop, work).future)
+        if hasattr(threads.DaemonThreadPool, "is_free"):
+            replace(threads.DaemonThreadPool, "is_free", lambda pool: True)
         # As on a cluster, only polls find what other processes have done.
         replace(SqliteBackend, "wake_on_commit", lambda *_: contextlib.nullcontext())
 

@@ -25,13 +25,13 @@ def lasting_executor(loop: asyncio.AbstractEventLoop) -> Iterator[None]:
         return
     run_as_usual = loop.run_in_executor
 
-    def run_in_executor(executor: Executor | None, function: Callable[..., Any], *arguments: Any) -> Any:
+    def run_in_executor(executor: Executor | None, func: Callable[..., Any], *arguments: Any) -> Any:
         try:
-            return run_as_usual(executor, function, *arguments)
+            return run_as_usual(executor, func, *arguments)
         except RuntimeError as error:
             if executor is not None or "shutdown" not in str(error):
                 raise
-        return spare.run(partial(function, *arguments))
+        return spare.run(partial(func, *arguments))
 
     with closing(DaemonThreadPool(loop, "rqfast-executor")) as spare:
         loop.run_in_executor = run_in_executor  # type: ignore[method-assign, assignment]
