@@ -110,6 +110,25 @@ def test_leases_that_a_hook_has_claimed_ahead_go_back(queue, tmp_path):
     assert [(lease.event, lease.attempts) for lease in view.claim_many(limit=9)] == [(n, 1) for n in range(1, 5)]
 
 
+OWN_SERVER = """
+from rqfast.devserver import DevServer
+import rqfast
+
+server = DevServer()
+server.start()
+atexit.register(server.close)
+
+@atexit.register
+def hook():
+    with rqfast.connect(server.url) as queue:
+        print(queue.publish("g", 1))
+"""
+
+
+def test_a_dev_server_of_the_program_answers_its_hooks(tmp_path):
+    assert run_program(tmp_path, START + OWN_SERVER) == (["1"], [])
+
+
 CHILD = """
 import os
 queue = connect()

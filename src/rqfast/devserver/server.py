@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextlib
 import errno
 import os
@@ -17,6 +16,7 @@ from typing import Self, TypeVar
 
 from aiohttp import web
 
+from ..backends.sqlite.database_thread import DatabaseThread
 from ..errors import ConfigError
 from .clock import Clock
 from .database import Database
@@ -72,7 +72,7 @@ class DevServer:
         self.port: int = port
         self._clock_skew = clock_skew
         self._folder: tempfile.TemporaryDirectory[str] | None = None
-        self._executor: concurrent.futures.ThreadPoolExecutor | None = None
+        self._executor: DatabaseThread | None = None
         self._database: Database | None = None
         self._runner: web.AppRunner | None = None
         self._server: asyncio.Server | None = None
@@ -135,7 +135,7 @@ class DevServer:
         loop.close()
 
     async def _start(self) -> None:
-        self._executor = concurrent.futures.ThreadPoolExecutor(1, thread_name_prefix="rqfast-dev-server-sqlite")
+        self._executor = DatabaseThread("rqfast-dev-server-sqlite")
         try:
             database = self._database = await self._in_thread(self._open)
             node = Node("", "(temporary)" if self.file is None else str(self.file))

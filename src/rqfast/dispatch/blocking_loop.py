@@ -336,11 +336,13 @@ class BlockingLoopDispatcher:
 
     def _close_on_loop(self) -> None:
         dispatcher = self._dispatcher
-        dispatcher.sender.drain_until = time.monotonic() + DRAIN_TIMEOUT
+        seconds = max(0.0, DRAIN_TIMEOUT - self.outgoing.stalled_at_exit)
+        dispatcher.sender.drain_until = time.monotonic() + seconds
+        close = partial(dispatcher.close, seconds)
         try:
             # The loop keeps moving `drain_until` while it sends the rest of the streams. If that time is long past,
             # something blocks the loop, so stop waiting for it.
-            self._thread.call(dispatcher.close, lambda: time.monotonic() > dispatcher.sender.drain_until + STOP_TIMEOUT)
+            self._thread.call(close, lambda: time.monotonic() > dispatcher.sender.drain_until + STOP_TIMEOUT)
         finally:
             self._thread.stop()
             self._reject_inbound(Closed("this transport was closed before this call was sent"))

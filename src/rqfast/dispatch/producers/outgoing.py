@@ -65,6 +65,7 @@ class Outgoing:
 
     Attributes:
         stalled_since: the monotonic time since which requests end without an answer, or infinity.
+        stalled_at_exit: how many seconds the end of the program has waited in vain. Closing waits that much less.
     """
 
     def __init__(self, options: TransportOptions, timeout: float, name: str) -> None:
@@ -74,6 +75,7 @@ class Outgoing:
         self.name: str = name
         self.pid: int = os.getpid()
         self.stalled_since: float = math.inf
+        self.stalled_at_exit: float = 0.0
         self._waits: set[Wait] = set()
         # It stands for callers that are neither a thread nor a task.
         self._nobody = self.new_stream()
@@ -225,7 +227,7 @@ class Outgoing:
     def begin_closing(self) -> None:
         """Refuse new calls, and give up all streams after `timeout` without progress."""
         self.streams.is_closed = True
-        self._waits.add(Wait(self._nobody, self.streams.active.copy))
+        self._waits.add(Wait(self._nobody, self.streams.active.copy, since=time.monotonic() - self.stalled_at_exit))
 
     @contextmanager
     def closing(self, send_rows: Callable[[Any], None]) -> Iterator[None]:

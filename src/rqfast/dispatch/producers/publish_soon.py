@@ -17,7 +17,7 @@ from typing import Any
 from ..._core import DeferredResult, Operation, Publish, Stream
 from ...arguments.options import TransportOptions
 from ...backends.locks import Sleepers, release_held
-from ...errors import LeaseLost, OutcomeUnknown
+from ...errors import LeaseLost, OutcomeUnknown, Unavailable
 from .child_exit import finish_before_exit
 from .outgoing import Outgoing, WaitUntil, log_unreported
 from .waiters import Links
@@ -115,11 +115,14 @@ class ThreadOutgoing(Outgoing):
         """
         if self.pid != os.getpid():
             return
+        began = time.monotonic()
         try:
             self.run(self.finish(), lambda step: self.sleep(step._replace(seconds=self.timeout + EXIT_SLACK)))
         except BaseException:
             log_unreported(self.streams, self.name, self.pid)
             raise
+        if isinstance(self.streams.failures.error, Unavailable | OutcomeUnknown):
+            self.stalled_at_exit = time.monotonic() - began
         self.log_unreported()
 
     def check_process(self) -> None:
