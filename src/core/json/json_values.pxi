@@ -81,43 +81,55 @@ def _json_form(value, /):
 
 
 cdef object _Enum = Enum
+# For each class of enums, whether it has the `value` of `Enum`, which only returns `_value_`.
+cdef dict _has_plain_value = {}
 
 
 cdef object _without_enums(object value, int depth):
-    # Return the value, or a copy in which each enum is replaced by its value. Reading that runs Python code, and so perhaps a
-    # signal handler. If it raises, orjson 3.13 crashes the process.
-    if not _may_have_enum(<PyObject*>value, depth):
-        return value
-    if type(value) is dict:
-        value = (<dict>value).copy()
-        for name, item in (<dict>value).items():
-            if (plain := _without_enums(item, depth + 1)) is not item:
-                (<dict>value)[name] = plain
-        return value
-    if type(value) is list or type(value) is tuple:
-        return [_without_enums(item, depth + 1) for item in value]
-    return _without_enums(value.value, depth + 1)
-
-
-cdef bint _may_have_enum(PyObject* value, int depth) except -1:
-    cdef PyTypeObject* kind = value.ob_type
+    # Return the value, or a copy in which each enum is replaced by its value. Reading that can run Python code, and so perhaps
+    # a signal handler. If it raises, orjson 3.13 crashes the process.
     cdef Py_ssize_t at = 0
+    cdef PyObject* name
     cdef PyObject* item
-    if kind == <PyTypeObject*>str or kind == <PyTypeObject*>int or kind == <PyTypeObject*>float:
-        return False
+    copy = value
     if depth > MAX_ENUM_DEPTH:
         raise TypeError("Recursion limit reached")
-    if kind == <PyTypeObject*>dict:
-        while PyDict_Next(<object>value, &at, NULL, &item):
-            if _may_have_enum(item, depth + 1):
-                return True
-        return False
-    if kind == <PyTypeObject*>list or kind == <PyTypeObject*>tuple:
-        for at in range(PySequence_Fast_GET_SIZE(<object>value)):
-            if _may_have_enum(PySequence_Fast_GET_ITEM(<object>value, at), depth + 1):
-                return True
-        return False
-    return PyObject_TypeCheck(<object>value, <PyTypeObject*>_Enum)
+    if type(value) is dict:
+        while PyDict_Next(value, &at, &name, &item):
+            if not _is_scalar(item):
+                key, old = <object>name, <object>item
+                if (new := _without_enums(old, depth + 1)) is not old:
+                    copy = (<dict>value).copy() if copy is value else copy
+                    (<dict>copy)[key] = new
+    elif type(value) is list or type(value) is tuple:
+        while at < PySequence_Fast_GET_SIZE(value):
+            if not _is_scalar(PySequence_Fast_GET_ITEM(value, at)):
+                old = <object>PySequence_Fast_GET_ITEM(value, at)
+                if (new := _without_enums(old, depth + 1)) is not old:
+                    copy = list(value) if copy is value else copy
+                    (<list>copy)[at] = new
+            at += 1
+    elif PyObject_TypeCheck(value, <PyTypeObject*>_Enum):
+        return _without_enums(_value_of(value), depth + 1)
+    return copy
+
+
+cdef inline bint _is_scalar(PyObject* value) noexcept:
+    cdef PyTypeObject* kind = value.ob_type
+    if kind == <PyTypeObject*>str or kind == <PyTypeObject*>int or kind == <PyTypeObject*>float:
+        return True
+    return value == <PyObject*>None or value == <PyObject*>True or value == <PyObject*>False
+
+
+cdef object _value_of(object member):
+    # `value` is a property in Python, and several times as slow as `_value_`.
+    kind = type(member)
+    is_plain = _has_plain_value.get(kind)
+    if is_plain is None:
+        if len(_has_plain_value) >= MAX_FORMS:
+            _has_plain_value.clear()
+        is_plain = _has_plain_value[kind] = [base for base in kind.__mro__ if "value" in vars(base)] == [_Enum]
+    return member._value_ if is_plain else member.value
 
 
 cdef tuple _form_of(object kind):
