@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 import threading
 from contextlib import suppress
-from functools import cache
 from typing import Any
 
 from ..interrupts import raise_interrupt
@@ -13,6 +12,9 @@ from ..interrupts import raise_interrupt
 # These versions start no thread once the main thread has ended, although other threads and exit hooks still run.
 # Python 3.12.3 allows it again: https://github.com/python/cpython/issues/113964
 REFUSES_AT_EXIT = (3, 12, 0) <= sys.version_info < (3, 12, 3)
+
+# Its first item is the C function that such threads run. Freeing that would crash them.
+_runners: list[Any] = []
 
 
 class NoThread(RuntimeError):
@@ -42,20 +44,16 @@ def start_thread(thread: threading.Thread) -> None:
 def _start_at_exit(thread: Any) -> bool:
     """Do what `Thread.start` does in CPython 3.12.2, through the C API. Return whether that has worked."""
     with suppress(ImportError):  # Some builds of Python lack ctypes.
-        start, run = _c_functions()
+        import ctypes
+
+        runner = ctypes.CFUNCTYPE(None, ctypes.py_object)
+        starter = ctypes.PYFUNCTYPE(ctypes.c_long, runner, ctypes.py_object)
+        start = starter(("PyThread_start_new_thread", ctypes.pythonapi))
+        if not _runners:
+            _runners.append(runner(lambda one: one._bootstrap()))
         threading._limbo[thread] = thread  # type: ignore[attr-defined]
-        if start(run, thread) != -1:
+        if start(_runners[0], thread) != -1:
             thread._started.wait()
             return True
         del threading._limbo[thread]  # type: ignore[attr-defined]
     return False
-
-
-@cache
-def _c_functions() -> tuple[Any, Any]:
-    """Return the C function that starts a thread, and the one that it runs. The cache keeps them alive."""
-    import ctypes
-
-    runner = ctypes.CFUNCTYPE(None, ctypes.py_object)
-    starter = ctypes.PYFUNCTYPE(ctypes.c_long, runner, ctypes.py_object)
-    return starter(("PyThread_start_new_thread", ctypes.pythonapi)), runner(lambda thread: thread._bootstrap())
