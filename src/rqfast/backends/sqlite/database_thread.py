@@ -45,7 +45,7 @@ class DatabaseThread(Executor):
         weakref.finalize(self, self._work.put, None).atexit = False
 
     def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
-        """See `Executor.submit`. After `NoThread`, the work does not run."""
+        """See `Executor.submit`. If this raises `NoThread`, the work does not run."""
         self.start()
         future: Future[R] = Future()
         self._work.put((future, partial(fn, *args, **kwargs)))

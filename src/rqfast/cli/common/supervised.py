@@ -45,7 +45,7 @@ class Child(subprocess.Popen[bytes]):
         options: Further arguments of `Popen`.
 
     Attributes:
-        worker_id: The id of its worker once that has started. It is empty unless only this process has it.
+        worker_id: The id of its worker. It is empty before the start, and if other processes may have the same id.
     """
 
     def __init__(self, arguments: Sequence[str], hub: str | None = None, **options: Any) -> None:

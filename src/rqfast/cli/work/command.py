@@ -73,7 +73,7 @@ def work(
 ) -> None:
     """Run a worker until it gets SIGTERM, SIGHUP or Ctrl-C.
 
-    Running handlers can then finish within the worker's grace period. A second signal stops them at once.
+    Running handlers can then finish within the worker's grace period. A second SIGTERM or Ctrl-C stops them at once.
 
     With --processes, a process that dies is restarted, and other processes get its messages at once. The delay grows if
     it keeps dying. If every process fails to start three times in a row, the command exits. Rows of an Inbox wait

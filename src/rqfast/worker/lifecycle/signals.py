@@ -62,7 +62,7 @@ def stop_on_signals(loop: asyncio.AbstractEventLoop, stop: Callable[[], None]) -
 
 
 class _HangUp:
-    """A handler for SIGHUP. Unlike one of the loop, it no longer runs once the user's code has set another."""
+    """A handler for SIGHUP. It does nothing once the user's code has set its own."""
 
     def __init__(self, callback: Callable[[], object]) -> None:
         self._callback = callback
