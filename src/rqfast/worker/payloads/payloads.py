@@ -4,24 +4,20 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-import json
 import sys
 import types
 import typing
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from contextvars import ContextVar
-from datetime import date, time
 from decimal import Decimal
 from typing import Any, TypeAlias
-from uuid import UUID
 
 from ..._core import dump_json, load_json
-from ...encoding.json_forms import is_kind
 from ...errors import ConfigError
 from .annotations import aliased, class_of, field_hints, is_named_tuple, is_struct, is_typed_dict, unwrapped
 from .pydantic_payloads import is_pydantic, pydantic_decoder
-from .text_values import Converter, WrongValue, checked, text_converter
+from .scalars import convert_with_digits, member_converter, scalar_converter
+from .text_values import Converter, WrongValue, text_converter
 from .unions import union_converter
 
 Decoder: TypeAlias = Callable[[Any], Any]
@@ -31,9 +27,6 @@ Seen: TypeAlias = dict[Any, Callable[[Any], Any]]
 """The converters of the classes that an annotation contains."""
 
 PLAIN = (dict, list, str, int, float, bool, object, Any, None, type(None))
-
-# The digits of each float in the current payload, by the float's id.
-_digits: ContextVar[dict[int, str]] = ContextVar("digits")
 
 
 def decoder_of(type_: Any) -> Decoder | None:
@@ -56,32 +49,12 @@ def decoder_of(type_: Any) -> Decoder | None:
     if convert is None:
         return load_json
     if Decimal in seen:
-        return lambda raw: _convert_with_digits(convert, raw)
+        return lambda raw: convert_with_digits(convert, raw)
     return lambda raw: convert(load_json(raw))
 
 
 def _as_bytes(raw: Any) -> bytes:
     return raw.encode() if isinstance(raw, str) else bytes(raw)
-
-
-def _convert_with_digits(convert: Callable[[Any], Any], raw: Any) -> Any:
-    """Decode a payload so that a Decimal gets all digits of a JSON number."""
-    digits: dict[int, str] = {}
-
-    def parse_float(text: str) -> float:
-        number = float(text)
-        digits[id(number)] = text
-        return number
-
-    token = _digits.set(digits)
-    try:
-        return convert(json.loads(raw, parse_float=parse_float) if isinstance(raw, str | bytes) else raw)
-    finally:
-        _digits.reset(token)
-
-
-def _decimal(value: Any) -> Decimal:
-    return Decimal(_digits.get().get(id(value), str(value)) if type(value) is float else str(value))
 
 
 def _library_decoder(type_: Any) -> Decoder | None:
@@ -144,7 +117,9 @@ def converter_of(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:
     if origin in (dict, Mapping) or is_generic_mapping:
         return _mapping(typing.get_args(type_), seen)
     if origin is typing.Literal:
-        return _members([one for one in typing.get_args(type_) if isinstance(one, enum.Enum)], lambda value: value)
+        return member_converter(
+            [one for one in typing.get_args(type_) if isinstance(one, enum.Enum)], lambda value: value
+        )
     if type_ in PLAIN or isinstance(type_, typing.TypeVar):
         return None
     if type_ not in seen:
@@ -166,43 +141,7 @@ def _class(type_: Any, seen: Seen) -> Callable[[Any], Any]:
         return _named_tuple(class_of(type_), field_hints(type_), seen)
     if is_typed_dict(type_):
         return _typed_dict(class_of(type_), field_hints(type_), seen)
-    return _scalar(type_)
-
-
-def _scalar(type_: Any) -> Converter:
-    kind: Any = class_of(type_)
-    if issubclass(kind, enum.Enum):
-        others = [one for one in kind if type(one.value) not in (str, int, float)]
-        return checked(_members(others, kind) or kind, f"a value of {kind.__name__}")
-    if issubclass(kind, date | time):
-        example = "2026-01-31" if issubclass(kind, date) else "14:30"
-        parse = kind if is_kind(kind, "pandas", "Timestamp") else kind.fromisoformat  # That drops nanoseconds.
-        return checked(lambda text: parse(str.strip(text).upper()), f"ISO 8601 text such as {example}")
-    if kind is Decimal:
-        return checked(_decimal, "a number such as 1.5")
-    if kind is UUID:
-        return checked(lambda value: UUID(str(value).strip().lower()), "a UUID")
-    if issubclass(kind, str | int | float) or any(is_kind(kind, "numpy", name) for name in ("number", "datetime64")):
-        return checked(lambda value: None if value is None else kind(value), f"a value of {kind.__name__}")
-    raise _unsupported(type_)
-
-
-def _members(members: list[enum.Enum], other: Converter) -> Converter | None:
-    """Return a function that finds these members of enums by their JSON, and passes other values to `other`."""
-    known = {}
-    for member in members:
-        with suppress(TypeError):
-            known[dump_json(member)] = member
-    return (lambda value: known[text] if (text := dump_json(value)) in known else other(value)) if known else None
-
-
-def _unsupported(type_: Any) -> ConfigError:
-    name = getattr(type_, "__name__", type_)
-    if getattr(type_, "__module__", "").partition(".")[0] in sys.stdlib_module_names:
-        advice = "a JSON type such as str or float. A pydantic model can also have fields such as timedelta and bytes"
-    else:
-        advice = "a dataclass, a TypedDict, a pydantic or msgspec type, or a JSON type"
-    return ConfigError(f"cannot decode JSON to {name}; pass decode= to the subscription, or replace {name} by {advice}")
+    return scalar_converter(type_)
 
 
 def _union(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:

@@ -1,0 +1,79 @@
+"""Converts single JSON values to classes such as an enum, a date and a Decimal."""
+
+from __future__ import annotations
+
+import enum
+import json
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import ContextVar
+from datetime import date, time
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+from ..._core import dump_json
+from ...encoding.json_forms import is_kind
+from ...errors import ConfigError
+from .annotations import class_of
+from .text_values import Converter, checked
+
+# The digits of each float in the current payload, by the float's id.
+_digits: ContextVar[dict[int, str]] = ContextVar("digits")
+
+
+def convert_with_digits(convert: Callable[[Any], Any], raw: Any) -> Any:
+    """Decode a payload so that a Decimal gets all digits of a JSON number."""
+    digits: dict[int, str] = {}
+
+    def parse_float(text: str) -> float:
+        number = float(text)
+        digits[id(number)] = text
+        return number
+
+    token = _digits.set(digits)
+    try:
+        return convert(json.loads(raw, parse_float=parse_float) if isinstance(raw, str | bytes) else raw)
+    finally:
+        _digits.reset(token)
+
+
+def _decimal(value: Any) -> Decimal:
+    return Decimal(_digits.get().get(id(value), str(value)) if type(value) is float else str(value))
+
+
+def scalar_converter(type_: Any) -> Converter:
+    kind: Any = class_of(type_)
+    if issubclass(kind, enum.Enum):
+        others = [one for one in kind if type(one.value) not in (str, int, float)]
+        return checked(member_converter(others, kind) or kind, f"a value of {kind.__name__}")
+    if issubclass(kind, date | time):
+        example = "2026-01-31" if issubclass(kind, date) else "14:30"
+        parse = kind if is_kind(kind, "pandas", "Timestamp") else kind.fromisoformat  # That drops nanoseconds.
+        return checked(lambda text: parse(str.strip(text).upper()), f"ISO 8601 text such as {example}")
+    if kind is Decimal:
+        return checked(_decimal, "a number such as 1.5")
+    if kind is UUID:
+        return checked(lambda value: UUID(str(value).strip().lower()), "a UUID")
+    if issubclass(kind, str | int | float) or any(is_kind(kind, "numpy", name) for name in ("number", "datetime64")):
+        return checked(lambda value: None if value is None else kind(value), f"a value of {kind.__name__}")
+    raise _unsupported(type_)
+
+
+def member_converter(members: list[enum.Enum], other: Converter) -> Converter | None:
+    """Return a function that finds these members of enums by their JSON, and passes other values to `other`."""
+    known = {}
+    for member in members:
+        with suppress(TypeError):
+            known[dump_json(member)] = member
+    return (lambda value: known[text] if (text := dump_json(value)) in known else other(value)) if known else None
+
+
+def _unsupported(type_: Any) -> ConfigError:
+    name = getattr(type_, "__name__", type_)
+    if getattr(type_, "__module__", "").partition(".")[0] in sys.stdlib_module_names:
+        advice = "a JSON type such as str or float. A pydantic model can also have fields such as timedelta and bytes"
+    else:
+        advice = "a dataclass, a TypedDict, a pydantic or msgspec type, or a JSON type"
+    return ConfigError(f"cannot decode JSON to {name}; pass decode= to the subscription, or replace {name} by {advice}")
