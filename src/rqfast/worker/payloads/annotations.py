@@ -70,6 +70,23 @@ def field_hints(type_: Any) -> dict[str, Any]:
     return {name: _filled(hints.get(name, Any), arguments.get(owners.get(name), {})) for name in names}
 
 
+def required_fields(type_: Any) -> set[str]:
+    """Return the fields of a record that have no default."""
+    kind: Any = class_of(type_)
+    if dataclasses.is_dataclass(kind):
+        fields = dataclasses.fields(kind)
+        return {one.name for one in fields if one.init and one.default is one.default_factory is dataclasses.MISSING}
+    if is_named_tuple(type_):
+        return set(kind._fields) - getattr(kind, "_field_defaults", {}).keys()
+    # `__required_keys__` alone is wrong if the annotations are strings (`from __future__ import annotations`).
+    return {
+        name
+        for name, hint in field_hints(type_).items()
+        if typing.get_origin(hint) is typing.Required
+        or (name in kind.__required_keys__ and typing.get_origin(hint) is not typing.NotRequired)
+    }
+
+
 def _arguments(type_: Any) -> dict[Any, dict[Any, Any]]:
     """Return the values of the type variables, for a generic class and for each of its bases."""
     kind = class_of(type_)

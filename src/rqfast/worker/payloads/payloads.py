@@ -10,14 +10,31 @@ import typing
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
+from functools import partial
 from typing import Any, TypeAlias
 
 from ..._core import dump_json, load_json
 from ...errors import ConfigError
-from .annotations import aliased, class_of, field_hints, is_named_tuple, is_struct, is_typed_dict, unwrapped
+from .annotations import (
+    aliased,
+    class_of,
+    field_hints,
+    is_named_tuple,
+    is_struct,
+    is_typed_dict,
+    required_fields,
+    unwrapped,
+)
+from .containers import array_converter, convert_fields, object_converter, tuple_converter
+from .errors import (
+    Converter,
+    PayloadError,
+    WrongValue,
+)
 from .pydantic_payloads import is_pydantic, pydantic_decoder
+from .refusals import Refusal, parsed, refusal
 from .scalars import convert_with_digits, member_converter, scalar_converter
-from .text_values import Converter, WrongValue, text_converter
+from .text_values import text_converter
 from .unions import union_converter
 
 Decoder: TypeAlias = Callable[[Any], Any]
@@ -43,14 +60,30 @@ def decoder_of(type_: Any) -> Decoder | None:
     if type_ is bytes:
         return _as_bytes
     if (decode := _library_decoder(type_)) is not None:
-        return decode
+        return _reporting(decode, type_)
     seen: Seen = {}
-    convert = _value_converter(type_, "the payload", seen)
+    convert = _value_converter(type_, seen)
     if convert is None:
         return load_json
     if Decimal in seen:
-        return lambda raw: convert_with_digits(convert, raw)
-    return lambda raw: convert(load_json(raw))
+        return _reporting(partial(convert_with_digits, convert))
+    return _reporting(convert, load=load_json)
+
+
+def _reporting(convert: Converter, library_type: Any = None, load: Decoder | None = None) -> Decoder:
+    """Return a decoder whose errors say where the payload is wrong, and show none of its values."""
+
+    def decode(raw: Any) -> Any:
+        try:
+            return convert(raw if load is None else load(raw))
+        except Exception as error:
+            wrong = error if library_type is None else refusal(error, library_type, parsed(raw))
+            if not isinstance(wrong, PayloadError):
+                raise
+        # In the block above, a traceback would also show the first error.
+        raise wrong.reported()
+
+    return decode
 
 
 def _as_bytes(raw: Any) -> bytes:
@@ -60,46 +93,22 @@ def _as_bytes(raw: Any) -> bytes:
 def _library_decoder(type_: Any) -> Decoder | None:
     if is_pydantic(type_):
         return pydantic_decoder(type_)
-    return _struct_decoder(type_) if is_struct(type_) else None
+    return sys.modules["msgspec"].json.Decoder(type_).decode if is_struct(type_) else None
 
 
-def _struct_decoder(type_: Any) -> Decoder:
-    msgspec = sys.modules["msgspec"]
-    decode: Decoder = msgspec.json.Decoder(type_).decode
-
-    def with_value_errors(text: Any) -> Any:
-        try:
-            return decode(text)
-        except msgspec.DecodeError as error:
-            raise ValueError(str(error)) from error
-
-    # In older versions, its errors are no ValueError.
-    return decode if issubclass(msgspec.DecodeError, ValueError) else with_value_errors
-
-
-def _value_converter(type_: Any, name: str, seen: Seen) -> Converter | None:
+def _value_converter(type_: Any, seen: Seen) -> Converter | None:
     """Return the converter of a payload or a field. It also reads numbers and booleans from text."""
-    convert, parse = converter_of(type_, seen), text_converter(type_, name)
-    if convert is None:
-        return parse
-
-    def make(value: Any) -> Any:
-        try:
-            return convert(value if parse is None else parse(value))
-        except WrongValue as error:
-            raise ValueError(f"cannot convert {name}: {error}") from None
-
-    return make
+    convert, parse = converter_of(type_, seen), text_converter(type_)
+    return convert or parse if convert is None or parse is None else lambda value: convert(parse(value))
 
 
 def _field_converters(type_: type, hints: dict[str, Any], seen: Seen) -> dict[str, Converter]:
     converters = {}
     for name, hint in hints.items():
-        field = f"field {type_.__name__}.{name}"
         try:
-            convert = _value_converter(hint, field, seen)
+            convert = _value_converter(hint, seen)
         except ConfigError as error:
-            raise ConfigError(f"{field}: {error}") from None
+            raise ConfigError(f"field {type_.__name__}.{name}: {error}") from None
         if convert is not None:
             converters[name] = convert
     return converters
@@ -131,10 +140,9 @@ def converter_of(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:
 
 def _class(type_: Any, seen: Seen) -> Callable[[Any], Any]:
     if aliased(type_) is not None:
-        return _value_converter(aliased(type_), type_.__name__, seen) or (lambda value: value)
+        return _value_converter(aliased(type_), seen) or (lambda value: value)
     if (decode := _library_decoder(type_)) is not None:
-        # These libraries read some types, such as a date in a strict model, only from JSON text.
-        return lambda value: decode(dump_json(value))
+        return _through_text(type_, decode)
     if dataclasses.is_dataclass(class_of(type_)):
         return _dataclass(class_of(type_), field_hints(type_), seen)
     if is_named_tuple(type_):
@@ -142,6 +150,19 @@ def _class(type_: Any, seen: Seen) -> Callable[[Any], Any]:
     if is_typed_dict(type_):
         return _typed_dict(class_of(type_), field_hints(type_), seen)
     return scalar_converter(type_)
+
+
+def _through_text(type_: Any, decode: Decoder) -> Converter:
+    """pydantic and msgspec read some types, such as a date in a strict model, only from JSON text."""
+
+    def make(value: Any) -> Any:
+        text = dump_json(value)
+        try:
+            return decode(text)
+        except Exception as error:
+            raise refusal(error, type_, value)  # noqa: B904 - it can be the same error
+
+    return make
 
 
 def _union(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:
@@ -166,26 +187,15 @@ def _union(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:
     return make
 
 
-def _collection(kind: Any, type_args: tuple[Any, ...], seen: Seen) -> Callable[[Any], Any] | None:
-    if kind is tuple and len(type_args) > 1 and type_args[1] is not ...:
-        each = [converter_of(one, seen) for one in type_args]
-        if any(each):
-            return lambda value: tuple(
-                make(one) if make else one for make, one in zip(each, _items(value), strict=True)
-            )
-    convert = converter_of(type_args[0], seen) if type_args else None
-    if convert is None:
-        return None if kind is list else lambda value: kind(_items(value))
-    return lambda value: kind(convert(one) for one in _items(value))
+def _collection(kind: Any, type_args: tuple[Any, ...], seen: Seen) -> Converter | None:
+    length = len(type_args) if kind is tuple and type_args and type_args[-1] is not ... else None
+    each = [converter_of(one, seen) for one in type_args[: length or 1]]
+    return tuple_converter(each, length) if kind is tuple else array_converter(kind, each)
 
 
-def _items(value: Any) -> Any:
-    return value.values() if type(value) is dict else value  # A named tuple is stored with its names.
-
-
-def _mapping(type_args: tuple[Any, ...], seen: Seen) -> Callable[[Any], Any] | None:
+def _mapping(type_args: tuple[Any, ...], seen: Seen) -> Converter | None:
     convert = converter_of(type_args[1], seen) if len(type_args) == 2 else None
-    return None if convert is None else lambda value: {name: convert(one) for name, one in value.items()}
+    return None if convert is None else object_converter(convert)
 
 
 def _dataclass(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
@@ -196,70 +206,82 @@ def _dataclass(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[Any]
             with suppress(ConfigError):
                 # A failure must not leave a half-made converter behind.
                 trial = dict(seen)
-                later[one.name] = converter_of(hints[one.name], trial)
+                later[one.name] = _value_converter(hints[one.name], trial)
                 seen |= trial
 
     def make(value: Any) -> Any:
         made = create(value)
         for name in later.keys() & value.keys():
-            with suppress(ValueError, TypeError, AttributeError):  # The class has its own value for this field.
-                if not hasattr(made, name) or dump_json(getattr(made, name)) != dump_json(value[name]):
-                    convert = later[name]
-                    object.__setattr__(made, name, value[name] if convert is None else convert(value[name]))
+            _set_field(made, name, value[name], later[name])
         return made
 
     return make if later else create
 
 
+def _set_field(made: Any, name: str, value: Any, convert: Converter | None) -> None:
+    """Set a field with `init=False`. If the class has made the same value, that one stays."""
+    with suppress(ValueError, TypeError, AttributeError):  # The class has its own value, which JSON cannot replace.
+        if hasattr(made, name) and dump_json(getattr(made, name)) == dump_json(value):
+            return
+        try:
+            value = value if convert is None else convert(value)
+        except PayloadError:
+            if value in (None, ""):
+                return
+        object.__setattr__(made, name, value)
+
+
 def _named_tuple(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
     create = _by_arguments(type_, hints, seen)
-    return lambda value: create(dict(zip(hints, value, strict=False)) if type(value) is list else value)
+
+    def make(value: Any) -> Any:
+        if type(value) is list and len(value) > len(hints):
+            raise PayloadError(f"{{item}} must have at most {len(hints)} items for {type_.__name__}, got {len(value)}")
+        return create(dict(zip(hints, value, strict=False)) if type(value) is list else value)
+
+    return make
 
 
 def _by_arguments(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
     """Return a function that passes the fields of a JSON object to the class."""
     converters = _field_converters(type_, hints, seen)
-    known = frozenset(hints)
+    known, required, owner = frozenset(hints), required_fields(type_), type_.__name__
 
     def make(value: Any) -> Any:
-        _check_object(value, type_)
-        unknown = value.keys() - known
-        if unknown:
-            # A newer publisher may have added fields.
-            value = {name: one for name, one in value.items() if name in known}
-        if not converters:
-            return type_(**value)
-        return type_(**{name: converters[name](one) if name in converters else one for name, one in value.items()})
+        if type(value) is not dict:
+            raise _no_object(value, type_)
+        # A newer publisher may have added fields.
+        fields = value if value.keys() <= known else {name: one for name, one in value.items() if name in known}
+        if converters:
+            fields = convert_fields(converters, fields, owner)
+        try:
+            return type_(**fields)
+        except Exception as error:
+            if type(error) is TypeError and not required <= value.keys():
+                raise Refusal(error, _missing(required, value, type_)) from None
+            raise refusal(error, type_, value)  # noqa: B904 - it can be the same error
 
     return make
 
 
 def _typed_dict(type_: Any, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
-    required = _required(type_, hints)
-    converters = _field_converters(type_, hints, seen)
+    required, converters = required_fields(type_), _field_converters(type_, hints, seen)
 
     def make(value: Any) -> Any:
-        _check_object(value, type_)
-        missing = sorted(required - value.keys())
-        if missing:
-            raise ValueError(
-                f"the payload must have all fields of {type_.__name__}, but {', '.join(missing)} is missing"
-            )
-        return {name: converters[name](one) if name in converters else one for name, one in value.items()}
+        if type(value) is not dict:
+            raise _no_object(value, type_)
+        if not required <= value.keys():
+            raise PayloadError(_missing(required, value, type_))
+        return convert_fields(converters, value, type_.__name__)
 
     return make
 
 
-def _required(type_: Any, hints: dict[str, Any]) -> set[str]:
-    # `__required_keys__` alone is wrong if the annotations are strings (`from __future__ import annotations`).
-    return {
-        name
-        for name, hint in hints.items()
-        if typing.get_origin(hint) is typing.Required
-        or (name in type_.__required_keys__ and typing.get_origin(hint) is not typing.NotRequired)
-    }
+def _missing(required: set[str], value: dict[str, Any], type_: Any) -> str:
+    names = sorted(required - value.keys())
+    verb = "is" if len(names) == 1 else "are"
+    return f"the payload must have all fields of {type_.__name__}, but {', '.join(names)} {verb} missing"
 
 
-def _check_object(value: Any, type_: Any) -> None:
-    if not isinstance(value, dict):
-        raise ValueError(f"the payload must be a JSON object for {type_.__name__}, got {type(value).__name__}")
+def _no_object(value: Any, type_: Any) -> PayloadError:
+    return PayloadError(f"the payload must be a JSON object for {type_.__name__}, got {type(value).__name__}")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import enum
 import json
+import math
+import re
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,10 +19,14 @@ from ..._core import dump_json
 from ...encoding.json_forms import is_kind
 from ...errors import ConfigError
 from .annotations import class_of
-from .text_values import Converter, checked
+from .errors import Converter, checked
 
 # The digits of each float in the current payload, by the float's id.
 _digits: ContextVar[dict[int, str]] = ContextVar("digits")
+
+# `fromisoformat` takes any character between a date and its time. So it would read a Unix time or an offset as a time.
+_NO_ISO_DATE = re.compile(r"\d{9}|\d{4}-\d\d-\d\d[+\d]")
+_NO_ISO_TIME = re.compile(r"\d{7}")
 
 
 def convert_with_digits(convert: Callable[[Any], Any], raw: Any) -> Any:
@@ -44,21 +50,53 @@ def _decimal(value: Any) -> Decimal:
 
 
 def scalar_converter(type_: Any) -> Converter:
+    """Return the converter to such a class, or raise `ConfigError` for any other class."""
     kind: Any = class_of(type_)
     if issubclass(kind, enum.Enum):
         others = [one for one in kind if type(one.value) not in (str, int, float)]
         return checked(member_converter(others, kind) or kind, f"a value of {kind.__name__}")
     if issubclass(kind, date | time):
-        example = "2026-01-31" if issubclass(kind, date) else "14:30"
-        parse = kind if is_kind(kind, "pandas", "Timestamp") else kind.fromisoformat  # That drops nanoseconds.
-        return checked(lambda text: parse(str.strip(text).upper()), f"ISO 8601 text such as {example}")
+        return _moment(kind)
     if kind is Decimal:
         return checked(_decimal, "a number such as 1.5")
     if kind is UUID:
-        return checked(lambda value: UUID(str(value).strip().lower()), "a UUID")
+        return checked(lambda value: UUID(str.strip(value).lower()), "a UUID")
     if issubclass(kind, str | int | float) or any(is_kind(kind, "numpy", name) for name in ("number", "datetime64")):
-        return checked(lambda value: None if value is None else kind(value), f"a value of {kind.__name__}")
+        return checked(_subclass(kind), f"a value of {kind.__name__}")
     raise _unsupported(type_)
+
+
+def _moment(kind: Any) -> Converter:
+    example, is_wrong = ("2026-01-31", _NO_ISO_DATE.match) if issubclass(kind, date) else ("14:30", _NO_ISO_TIME.match)
+
+    def parse(text: str) -> Any:
+        text = str.strip(text).upper()
+        if is_wrong(text):
+            raise ValueError
+        return kind.fromisoformat(text)
+
+    if is_kind(kind, "pandas", "Timestamp"):  # Its `fromisoformat` drops nanoseconds.
+        return checked(lambda text: kind(str.strip(text).upper()), f"ISO 8601 text such as {example}")
+    return checked(parse, f"ISO 8601 text such as {example}")
+
+
+def _subclass(kind: Any) -> Converter:
+    """Return a function that calls a class of text or numbers, but only with a value that it keeps whole."""
+    is_whole = issubclass(kind, int) or is_kind(kind, "numpy", "integer")
+    is_number = issubclass(kind, int | float) or is_kind(kind, "numpy", "number")
+
+    def make(value: Any) -> Any:
+        if value is None:
+            return None
+        if type(value) is str or (type(value) is int and not is_number):
+            return kind(value)
+        if is_number and isinstance(value, int | float) and value == (int(value) if is_whole else float(value)):
+            made = kind(value)
+            if is_whole or not math.isinf(abs(made)):
+                return made
+        raise ValueError
+
+    return make
 
 
 def member_converter(members: list[enum.Enum], other: Converter) -> Converter | None:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import enum
+import re
 import sys
 import types
 import typing
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import date, time
 from decimal import Decimal
 from typing import Any
@@ -15,6 +16,7 @@ from uuid import UUID
 
 from ..._core import dump_json, load_json
 from .annotations import aliased, class_of, field_hints, is_record, is_struct, unwrapped
+from .errors import PayloadError, Step, WrongValue
 from .pydantic_payloads import is_pydantic
 
 # The JSON values that an annotation takes. Text can be a cell of CSV, and NaN is stored as null.
@@ -36,12 +38,14 @@ class Shape:
         values: The class of a scalar or a text, or the JSON of each choice.
         parts: The shapes of fields, positions or members. The items of a list or a dict have the key 0.
         is_checked: The type's own library refuses the values that do not fit.
+        hint: The annotation, for errors.
     """
 
     kind: str = "any"
     values: list[Any] = field(default_factory=list)
     parts: dict[Any, Shape] = field(default_factory=dict)
     is_checked: bool = False
+    hint: Any = None
 
     def fits(self, value: Any) -> bool:
         """Return False if a converter would let a value pass that its annotation does not allow."""
@@ -61,6 +65,32 @@ class Shape:
         if kind == "record" and not self.is_checked:
             return type(value) is dict and all(parts[name].fits(value[name]) for name in value.keys() & parts.keys())
         return True
+
+    def misfit(self, value: Any) -> PayloadError:
+        """Return the error for a value that does not fit. It names the innermost wrong part."""
+        kind, parts = self.kind, self.parts
+        inner: Iterable[tuple[Step, Shape, Any]] = ()
+        if kind == "union":
+            if (part := next((one for one in parts.values() if one.holds(value)), None)) is not None:
+                return part.misfit(value)
+        elif kind == "record" and self.holds(value):
+            inner = ((name, part, value[name]) for name, part in parts.items() if name in value)
+        elif kind == "dict" and self.holds(value):
+            inner = ((None, parts[0], one) for one in value.values())
+        elif self.holds(value):
+            inner = ((at, parts[at if kind == "tuple" else 0], one) for at, one in enumerate(value))
+        for step, part, item in inner:
+            if not part.fits(item):
+                return part.misfit(item).within(step, class_of(self.hint).__name__)
+        return WrongValue(f"a value of {describe_type(self.hint)}", value)
+
+    def holds(self, value: Any) -> bool:
+        """Return True if this is a container, and the value is one of its kind. It ignores the items."""
+        if self.kind == "union":
+            return any(part.holds(value) for part in self.parts.values())
+        if type(value) is list:
+            return self.kind == "list" or (self.kind == "tuple" and len(value) == len(self.parts))
+        return type(value) is dict and self.kind in ("dict", "record")
 
     def covers(self, other: Shape, assumed: frozenset[tuple[Shape, Shape]] = frozenset()) -> bool:
         """Return True if the JSON of each value of `other` is also that of a value of this shape."""
@@ -82,13 +112,21 @@ class Shape:
         return set(self.values) >= set(other.values) and all(parts)
 
 
+def describe_type(type_: Any) -> str:
+    """Return an annotation as it is usually written, without the names of modules."""
+    return (
+        type_.__name__ if isinstance(type_, type) else re.sub(r"(?<![\w'\"])(?<!\.)[A-Za-z_][\w.<>]*\.", "", str(type_))
+    )
+
+
 def shape_of(type_: Any, seen: dict[Any, Shape]) -> Shape:
+    """Return the shape of an annotation. `seen` has those of the classes that were already found."""
     type_ = unwrapped(type_)
     if aliased(type_) is None and not (is_record(type_) or is_pydantic(type_) or is_struct(type_)):
-        return _plain_shape(type_, seen)
+        return replace(_plain_shape(type_, seen), hint=type_)
     if type_ not in seen:
         # A class that contains itself finds its shape here.
-        shape = seen[type_] = Shape("record" if aliased(type_) is None else "union")
+        shape = seen[type_] = Shape("record" if aliased(type_) is None else "union", hint=type_)
         shape.is_checked = is_pydantic(type_) or is_struct(type_)
         shape.parts = {name: shape_of(hint, seen) for name, hint in _parts_of(type_).items()}
     return seen[type_]

@@ -1,4 +1,4 @@
-"""Converts text where an annotation asks for an int, a float or a bool, as in a row of CSV, and reports wrong values.
+"""Converts text where an annotation asks for an int, a float or a bool, as in a row of CSV.
 
 All other values pass unchecked, because handlers rely on getting them, such as None for a `list[int]`.
 """
@@ -9,12 +9,13 @@ import math
 import re
 import types
 import typing
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeAlias
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
 
 from .annotations import unwrapped
-
-Converter: TypeAlias = Callable[[Any], Any]
+from .containers import convert_items, convert_positions, convert_values
+from .errors import Converter, PayloadError, kind_of
 
 # Spreadsheets write 3 as "3.0" or "3.00". "3.000" can mean three thousand.
 _INT = re.compile(r"([+-]?[0-9]+)(\.00?)?")
@@ -24,36 +25,16 @@ _BOOLS = dict.fromkeys(("true", "t", "yes", "y", "1"), True) | dict.fromkeys(("f
 _EXPECTED = {int: "a whole number", float: "a number such as 1.5", bool: "true or false"}
 
 
-class WrongValue(ValueError):
-    """A value that its class refuses. The message leaves the value out, because payloads must not reach the log."""
-
-    def __init__(self, expected: str, value: Any) -> None:
-        got = f"{'other' if value.strip() else 'empty'} text" if type(value) is str else type(value).__name__
-        super().__init__(f"expected {expected}, got {got}")
-
-
-def checked(convert: Converter, expected: str) -> Converter:
-    """Return a converter that raises `WrongValue` if `convert` refuses a value."""
-
-    def make(value: Any) -> Any:
-        try:
-            return convert(value)
-        except (ValueError, TypeError, ArithmeticError):
-            raise WrongValue(expected, value) from None
-
-    return make
-
-
-def text_converter(type_: Any, name: str) -> Converter | None:
+def text_converter(type_: Any) -> Converter | None:
     """Return a function that converts such text in decoded JSON, or None if the type has no place for it.
 
-    It does not look into classes. `name` is what its errors call the value.
+    It does not look into classes.
     """
     kinds = _alternatives(type_)
     others = [one for one in kinds if one is not types.NoneType]
     if others and all(one in (int, float, bool) for one in others):
-        return lambda value: _parse(value, kinds, name) if type(value) is str else value
-    return _container(others[0], f"an item of {name}") if len(others) == 1 else None
+        return lambda value: _parse(value, kinds) if type(value) is str else value
+    return _container(others[0]) if len(others) == 1 else None
 
 
 def _alternatives(type_: Any) -> list[Any]:
@@ -63,35 +44,36 @@ def _alternatives(type_: Any) -> list[Any]:
     return [type_]
 
 
-def _container(type_: Any, name: str) -> Converter | None:
+def _container(type_: Any) -> Converter | None:
     origin, arguments = typing.get_origin(type_), typing.get_args(type_)
-    each = [text_converter(one, name) for one in arguments]
+    each = [text_converter(one) for one in arguments]
     if not any(each):
         return None
     if origin is tuple and len(each) > 1 and arguments[1] is not ...:
-        at = {place: convert for place, convert in enumerate(each) if convert}
-        return _only(list, lambda value: [at[place](one) if place in at else one for place, one in enumerate(value)])
+        return lambda value: _positions(each, value)
     if origin in (list, tuple, set, frozenset, Sequence) and (item := each[0]):
-        return _only(list, lambda value: list(map(item, value)))
+        return lambda value: convert_items(item, value) if type(value) is list else value
     if isinstance(origin, type) and issubclass(origin, Mapping) and len(each) == 2 and (entry := each[1]):
-        return _only(dict, lambda value: {key: entry(one) for key, one in value.items()})
+        return lambda value: convert_values(entry, value) if type(value) is dict else value
     return None
 
 
-def _only(kind: type, convert: Converter) -> Converter:
-    return lambda value: convert(value) if type(value) is kind else value
+def _positions(each: list[Converter | None], value: Any) -> Any:
+    if type(value) is dict and len(value) == len(each):  # A named tuple is stored with its names.
+        return convert_positions(each, value.values())
+    return convert_positions(each, value) if type(value) is list else value
 
 
-def _parse(text: str, kinds: list[Any], name: str) -> float | None:
+def _parse(text: str, kinds: list[Any]) -> float | None:
     text = text.strip().lower()
     if not text and types.NoneType in kinds:
         return None
     if int in kinds and (match := _INT.fullmatch(text)):
-        return int(match[1])
+        with suppress(ValueError):  # Python limits the number of digits.
+            return int(match[1])
     if float in kinds and (math.isfinite(float(text)) if _FLOAT.fullmatch(text) else _NOT_FINITE.fullmatch(text)):
         return float(text)
     if bool in kinds and text in _BOOLS:
         return _BOOLS[text]
-    # The text stays out of the error, because payloads must not reach the log.
     expected = " or ".join(words for kind, words in _EXPECTED.items() if kind in kinds)
-    raise ValueError(f"{name} must be {expected}, got {'other' if text else 'empty'} text")
+    raise PayloadError(f"{{item}} must be {expected}, got {kind_of(text)}")

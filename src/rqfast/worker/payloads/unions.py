@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import itertools
-from contextlib import suppress
 from typing import Any
 
 from ..._core import dump_json, load_json
 from ...errors import ConfigError
-from .shapes import Shape, shape_of
-from .text_values import Converter, WrongValue, text_converter
+from .annotations import is_typed_dict
+from .errors import Converter, PayloadError, WrongValue
+from .members import Record, larger_record, meant_record, records_in
+from .shapes import Shape, describe_type, shape_of
+from .text_values import text_converter
 
 
 def union_converter(union: Any, members: list[tuple[Any, Converter | None]]) -> Converter:
@@ -27,27 +29,68 @@ def union_converter(union: Any, members: list[tuple[Any, Converter | None]]) -> 
                 "field with its own Literal, or pass decode= to the subscription"
             )
 
-    parsers = [text_converter(type_, "a value") or (lambda value: value) for type_, _ in members]
-
-    def choose(value: Any) -> Any:
-        found = []
-        for (shape, convert), parse in zip(choices, parsers, strict=True):
-            if shape.fits(value):
-                with suppress(Exception):  # A class can refuse a value with any error.
-                    found.append(parse(value) if convert is None else convert(parse(value)))
-        if not found:
-            raise WrongValue(f"a value of {union}", value)
-        return found[0] if len(found) == 1 else _closest(found, value, union)
-
-    return choose
+    return _Union(describe_type(union), [shape for shape, _ in choices], [_with_text(*one) for one in members]).choose
 
 
-def _closest(found: list[Any], value: Any, union: Any) -> Any:
-    """Return the result that would be stored as this value, or else the one that keeps most of its fields."""
-    scores = [_likeness(one, value) for one in found]
-    best = [one for one, score in zip(found, scores, strict=True) if score == max(scores)]
-    if any(one != best[0] for one in best[1:]):
-        raise ValueError(f"the value fits several types of {union}; give each class a field with its own Literal")
+def _with_text(type_: Any, convert: Converter | None) -> Converter:
+    parse = text_converter(type_)
+    if parse is None or convert is None:
+        return parse or convert or (lambda value: value)
+    return lambda value: convert(parse(value))
+
+
+class _Union:
+    """The shapes and converters of a union's members."""
+
+    def __init__(self, name: str, shapes: list[Shape], converters: list[Converter]) -> None:
+        self._name, self._shapes, self._converters = name, shapes, converters
+        self._records = records_in(shapes)
+        # These members drop the fields that they do not know.
+        self._dropping = {
+            one.member: one
+            for one in self._records
+            if one.shape is shapes[one.member] and not is_typed_dict(one.shape.hint)
+        }
+
+    def choose(self, value: Any) -> Any:
+        found: dict[int, Any] = {}
+        errors: dict[int, Exception] = {}
+        try:
+            for at, shape in enumerate(self._shapes):
+                if shape.fits(value):
+                    try:
+                        found[at] = self._converters[at](value)
+                    except MemoryError:
+                        raise
+                    except Exception as error:  # A class can refuse a value with any error.
+                        errors[at] = error
+            if not found:
+                raise self._blame(meant_record(self._records, value), errors, value)
+            at = next(iter(found)) if len(found) == 1 else _closest(found, value, self._name)
+            if at in self._dropping and type(value) is dict and not value.keys() <= self._shapes[at].parts.keys():
+                refusing = [one for one in self._records if one.member not in found]
+                if (larger := larger_record(refusing, self._dropping[at], value)) is not None:
+                    raise self._blame(larger, errors, value)
+            return found[at]
+        finally:
+            errors.clear()  # Their tracebacks refer to this frame.
+
+    def _blame(self, meant: Record | None, errors: dict[int, Exception], value: Any) -> Exception:
+        """Return the error of the member that a value was meant for."""
+        if meant is not None:
+            return errors.get(meant.member) or meant.shape.misfit(value)
+        for at, shape in enumerate(self._shapes):
+            if shape.kind != "record" and shape.holds(value):
+                return errors.get(at) or shape.misfit(value)
+        return WrongValue(f"a value of {self._name}", value)
+
+
+def _closest(found: dict[int, Any], value: Any, union: str) -> int:
+    """Return the member whose result would be stored as this value, or else the one that keeps most of its fields."""
+    scores = {at: _likeness(one, value) for at, one in found.items()}
+    best = [at for at, score in scores.items() if score == max(scores.values())]
+    if any(found[at] != found[best[0]] for at in best[1:]):
+        raise PayloadError(f"{{item}} fits several types of {union}; give each class a field with its own Literal")
     return best[0]
 
 
