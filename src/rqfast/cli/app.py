@@ -20,6 +20,7 @@ from .common.direction import for_people
 from .common.encoding import use_utf8
 from .common.exit_codes import INTERRUPTED, OK, PIPE_CLOSED, USAGE, InvalidUsage, code_of, epilog
 from .common.text import describe_error
+from .repeats import Command
 
 # Click's class for a usage error. The module that has it depends on the version of typer.
 UsageError: type[Any] = typer.BadParameter.__mro__[1]
@@ -79,9 +80,11 @@ def make_app(names: Iterable[str] = NAMES) -> typer.Typer:
     for name in names:
         command = getattr(importlib.import_module(f".{name}", __package__), name)
         if isinstance(command, typer.Typer):
+            for subcommand in command.registered_commands:
+                subcommand.cls = Command
             app.add_typer(command)
         else:
-            app.command(epilog=epilog(name))(command)
+            app.command(cls=Command, epilog=epilog(name))(command)
     return app
 
 
