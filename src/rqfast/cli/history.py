@@ -14,7 +14,7 @@ from .common.console import Column, print_result
 from .common.database import name_of, open_queue
 from .common.exit_codes import InvalidUsage
 from .common.messages import describe_state, print_messages
-from .common.options import GroupOrAll, Json, Limit, Payload, Prefix, Queue, Url, Yes
+from .common.options import DefaultLimit, GroupOrAll, Json, Limit, Payload, Prefix, Queue, Url, Yes
 from .common.text import confirm_or_exit
 from .common.times import FORMS, check_order, parse_time
 
@@ -62,7 +62,9 @@ def history(
     The history is off until you turn it on with --keep, once for each queue. It makes claims and acks slower.
     """
     if keep is not None:
-        for name, value in (("GROUP", group), ("--prefix", prefix), ("--since", since), ("--until", until)):
+        rows = None if isinstance(limit, DefaultLimit) else limit
+        selection = {"GROUP": group, "--prefix": prefix, "--since": since, "--until": until, "--limit": rows}
+        for name, value in selection.items():
             if value is not None:
                 raise InvalidUsage(f"--keep applies to the whole queue; omit {name}")
         _set(url, queue, keep, yes, json)

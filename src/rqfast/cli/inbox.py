@@ -14,7 +14,7 @@ from ..inbox.table import Address, Inbox, as_address
 from ..maintenance.schema_admin import with_read_access
 from .common.console import Column, json_line, print_table, print_text
 from .common.database import resolve_database
-from .common.exit_codes import FAILED
+from .common.exit_codes import FAILED, InvalidUsage
 from .common.loading import load_object
 from .common.options import Json, Url
 
@@ -95,10 +95,16 @@ def load(where: str, table: str | None) -> Address:
 
     Raises:
         ConfigError: It does not exist or is something else.
+        InvalidUsage: It has another table than `table`.
     """
     module, value = load_object(where, "shop.jobs:changes")
     if isinstance(value, Inbox | Address):
-        return as_address(value)
+        address = as_address(value)
+        if table is not None and table.lower() != address.inbox.table.lower():
+            raise InvalidUsage(
+                f"{where} has the table {address.inbox.table!r}; omit --table, or pass the row class instead"
+            )
+        return address
     if not isinstance(value, type):
         raise ConfigError(f"{where} must be an Inbox, an address of it, or its class, got {type(value).__name__}")
     if table is not None:

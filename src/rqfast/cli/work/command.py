@@ -88,7 +88,7 @@ def work(
         raise InvalidUsage("pass either --burst or --reload, not both; --reload waits for changes forever")
     if processes > 1 or reload:
         log_to_stderr(log_level)
-        arguments = [target, *(["--url", url] if url else []), *(["--queue", queue] if queue else [])]
+        arguments = [target, *(["--url", url] if url else []), *([] if queue is None else ["--queue", queue])]
         arguments += [*(["--create"] if create else []), *(["--debug"] if "--debug" in sys.argv else [])]
         arguments += [*(["--json"] if json else []), *(["--burst"] if burst else [])]
         arguments += ["--log-level", log_level] if has_level else []
