@@ -171,3 +171,12 @@ def test_arguments_are_json(tmp_path: Path) -> None:
         backend.enqueue(add, (float("inf"), 1), {})
     with pytest.raises(TaskResultDoesNotExist):
         backend.get_result("")
+
+
+def test_a_worker_refuses_a_second_backend(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    from rqfast.adapters.django.management.commands.rqfast_worker import Command
+
+    monkeypatch.setattr(sys, "argv", ["manage.py", "rqfast_worker", "--backend", "mails", "--backend=reports"])
+    with pytest.raises(SystemExit, match="2"):
+        Command().run_from_argv(sys.argv)
+    assert "--backend takes one value, got 2 different ones; start a worker for each" in capsys.readouterr().err

@@ -16,10 +16,15 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Add the only option that `rqfast work` does not have."""
-        parser.add_argument("--backend", default="default", help="Its alias in the setting TASKS.")
+        parser.add_argument("--backend", action="append", help="Its alias in the setting TASKS. Defaults to 'default'.")
 
     def run_from_argv(self, argv: list[str]) -> None:
         """Pass unknown options on. Django calls this."""
-        options, others = self.create_parser(argv[0], argv[1]).parse_known_args(argv[2:])
-        sys.argv = ["rqfast", "work", f"rqfast.adapters.django.worker:{options.backend}", *others]
+        parser = self.create_parser(argv[0], argv[1])
+        parser.called_from_command_line = True  # Otherwise a usage error is a traceback.
+        options, others = parser.parse_known_args(argv[2:])
+        backend, *more = set(options.backend or ["default"])
+        if more:
+            parser.error(f"--backend takes one value, got {len(more) + 1} different ones; start a worker for each")
+        sys.argv = ["rqfast", "work", f"rqfast.adapters.django.worker:{backend}", *others]
         sys.exit(main())
