@@ -13,6 +13,7 @@ from ..common.console import print_result
 from ..common.exit_codes import CommandError
 from ..common.progress import Bar
 from .checkpoint import Checkpoint
+from .file_errors import reporting
 from .reading.messages import MessageFormat
 from .reading.reader import Reader
 from .reading.records import Record
@@ -39,6 +40,8 @@ def check_records(
                     raise CommandError(with_place(outcome, record, reader)) from outcome
                 else:
                     rejects.add(record, cause_of(outcome))
+            if rejects is not None:
+                rejects.save()
             bar.show(checked, reader.position)
     return checked
 
@@ -62,7 +65,8 @@ def with_outcomes(
 def print_checked(json: bool, checked: int, rejects: Rejects | None = None) -> None:
     """Print the result of a dry run."""
     text = f"Checked {count(checked, 'message')}. Nothing was published.{rejected_text(rejects)}"
-    print_result(json, {"published": 0, "checked": checked, "dry_run": True} | rejected_json(rejects), text)
+    with reporting(f"checked {count(checked, 'message')}, and nothing was published"):
+        print_result(json, {"published": 0, "checked": checked, "dry_run": True} | rejected_json(rejects), text)
 
 
 def rejected_text(rejects: Rejects | None) -> str:

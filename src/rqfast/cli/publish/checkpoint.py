@@ -7,6 +7,7 @@ import os
 import secrets
 import sys
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from pathlib import Path
@@ -20,6 +21,7 @@ from ...texts.text import count
 from ..common.console import print_error
 from ..common.text import quote
 from .earlier_lines import EarlierLines, joined
+from .file_errors import TEMPORARY, trying_to
 from .position import Position
 from .reading.reader import Reader
 from .reading.records import Chunk, Record
@@ -113,10 +115,12 @@ class Checkpoint:
         Raises:
             ConfigError: The file has another content, or belongs to another input.
         """
-        if file is None or not file.exists():
-            return cls(file, source)
+        with trying_to(f"read the file of --resume, {file}"):
+            if file is None or not file.exists():
+                return cls(file, source)
+            data = file.read_bytes()
         try:
-            values = orjson.loads(file.read_bytes())
+            values = orjson.loads(data)
             saved = cls(file, **values)
             for name, kind in SAVED_FIELDS.items():
                 if type(getattr(saved, name)) is not kind:
@@ -159,7 +163,7 @@ class Checkpoint:
             raise self._changed(f"its first {self._unit} differs")
         self.first = digest if first else ""  # An empty file can still grow.
         chunks = chain(start, chunks)
-        with SpooledTemporaryFile(MAX_SPOOLED) as spool:
+        with trying_to(TEMPORARY), SpooledTemporaryFile(MAX_SPOOLED) as spool:
             missing = () if self._is_new else self._continue(chunks, stored, reader.is_csv, spool)
             self._read_hash, self._read_to = self._hash.copy(), self.lines
             self._write()
@@ -308,13 +312,24 @@ class Checkpoint:
         # need no ids, and the mark is gone once such a release has used the file.
         values = {"run": self.run} if self.lines >= self.ids_until else {}
         values |= {name: getattr(self, name) for name in SAVED_FIELDS}
-        new = self.file.with_name(self.file.name + ".new")
+        with trying_to(f"write the file of --resume, {self.file}"):
+            _replace(self.file, orjson.dumps(values))
+
+
+def _replace(path: Path, data: bytes) -> None:
+    """Give a file a new content. After an error or a crash, it has either the old or the new one."""
+    new = path.with_name(path.name + ".new")
+    try:
         with new.open("wb") as file:
-            file.write(orjson.dumps(values))
+            file.write(data)
             file.flush()
             os.fsync(file.fileno())
-        os.replace(new, self.file)
-        _sync_folder(self.file.parent)
+        os.replace(new, path)
+    except OSError:
+        with suppress(OSError):
+            new.unlink()
+        raise
+    _sync_folder(path.parent)
 
 
 def _sync_folder(folder: Path) -> None:

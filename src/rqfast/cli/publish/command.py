@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sys
-from contextlib import closing, nullcontext
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, nullcontext
 from json import JSONDecodeError
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -21,6 +22,7 @@ from ..common.exit_codes import CommandError, InvalidUsage
 from ..common.options import Create, Json, Queue, Url, duration_option
 from .checking import check_records, print_checked
 from .checkpoint import Checkpoint
+from .file_errors import FileError, reporting
 from .lock import only_run
 from .position import Position
 from .reading.messages import MessageFormat, describe_json_error
@@ -149,10 +151,11 @@ def publish(
         if dry_run:
             print_checked(json, 1)
         else:
-            print_result(json, {"seq": seq}, str(seq))
+            with reporting(f"the message was published with the id {seq}, so do not publish it again"):
+                print_result(json, {"seq": seq}, str(seq))
         return
     _check_record_options(key, key_field, dedup_id, dedup_field, if_waiting)
-    if file is None and sys.stdin.isatty():
+    if file is None and sys.stdin is not None and sys.stdin.isatty():
         raise InvalidUsage("nothing to publish: pass GROUP and PAYLOAD, use --file, or pipe lines to stdin")
     max_rate = None if rate is None else _per_second(rate)
     if delimiter is not None:
@@ -161,6 +164,7 @@ def publish(
         raise InvalidUsage(f"--quoting and --no-quoting are for CSV; omit them with --format {file_format}")
     defaults = {name: value for name, value in options.items() if value != Message.__dataclass_fields__[name].default}
     with (
+        _before_publishing(),
         nullcontext() if resume is None or dry_run else only_run(resume),
         Source(None if str(file) == STDIN else file, encoding) as source,
         nullcontext() if reject is None else Rejects(reject, (file, resume, Path(url or ""))) as rejects,
@@ -181,6 +185,15 @@ def publish(
                 checkpoint.may_drop = any(one is not None for one in (reject, dedup_field, if_waiting))
                 checkpoint.position = None if resume is None else Position(transport, checkpoint.run)
                 RecordPublisher(transport, reader, message_format, checkpoint, max_rate, rejects).run(json)
+
+
+@contextmanager
+def _before_publishing() -> Iterator[None]:
+    """Complete the error of a file. Once messages may be published, `RecordPublisher` does that."""
+    try:
+        yield
+    except FileError as error:
+        raise CommandError(f"{error}; nothing was published; {error.advice}run the command again") from error
 
 
 def _open(

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from ...errors import ConfigError
 from ..common.console import print_error
 from ..common.exit_codes import CommandError
+from .file_errors import trying_to
 
 if sys.platform == "win32":
     import msvcrt
@@ -30,10 +30,8 @@ def only_run(progress: Path) -> Iterator[None]:
     """
     # Each save replaces the progress file, so the lock needs its own. A user's flock(1) may have the suffix ".lock".
     path = Path(f"{progress}.rqfast-lock")
-    try:
+    with trying_to(f"write the lock file of --resume, {path}"):
         file = path.open("ab")
-    except OSError as error:
-        raise ConfigError(f"--resume must be able to write {path}: {error.strerror}") from error
     with file:
         if not _try_lock(file.fileno(), path):
             raise CommandError(

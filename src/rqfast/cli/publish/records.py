@@ -23,6 +23,7 @@ from ..common.progress import Bar
 from ..common.terminal import DeferredInterrupts
 from .checking import MAX_CHUNK, cause_of, rejected_json, rejected_text, with_outcomes, with_place
 from .checkpoint import Checkpoint, GrownRow
+from .file_errors import FileError, reporting
 from .reading.messages import MessageFormat
 from .reading.reader import Reader
 from .reading.records import Chunk, InvalidRecord, Record
@@ -74,6 +75,17 @@ class RecordPublisher:
                 self._publish_all(bar)
             except KeyboardInterrupt:
                 interrupted = True
+        if not interrupted:
+            with reporting(f"{self._status()}; the input was read to its end, so do not publish it again"):
+                self._print_result(json, interrupted)
+            return
+        with suppress(CommandError), reporting(""):
+            self._print_result(json, interrupted)
+        maybe = ", and some of the next ones may be too" if self._stream is not None and self._stream.unknown else ""
+        print_error(self._with_status("interrupted", maybe))
+        raise KeyboardInterrupt
+
+    def _print_result(self, json: bool, interrupted: bool) -> None:
         seconds, done = time.monotonic() - self._started, self._published
         if json:
             result = {
@@ -87,12 +99,6 @@ class RecordPublisher:
             speed = f" in {seconds:,.1f} s ({per_second(done, seconds)})" if done else ""
             duplicates = f" Found {count(self._duplicates, 'duplicate')}." if self._duplicates else ""
             print_text(f"Published {count(done, 'message')}{speed}.{duplicates}{rejected_text(self._rejects)}")
-        if interrupted:
-            maybe = (
-                ", and some of the next ones may be too" if self._stream is not None and self._stream.unknown else ""
-            )
-            print_error(self._with_status("interrupted", maybe))
-            raise KeyboardInterrupt
 
     def _publish_all(self, bar: Bar) -> None:
         most = MAX_CHUNK if self._max_rate is None else max(1, int(min(MAX_CHUNK, self._max_rate / 4)))
@@ -108,13 +114,13 @@ class RecordPublisher:
                 with self._interrupts.uninterrupted():
                     self._publish(chain([(last, records)], islice(chunks, more)))
                 bar.show(self._published, self._reader.position)
-        except CorruptInput as error:
+            self._finish()
+        except (CorruptInput, FileError) as error:
             raise CommandError(self._with_status(str(error), advice=error.advice)) from error
         except InvalidRecord as error:
             raise CommandError(self._with_status(str(error), advice="fix that and ")) from error
         except GrownRow as error:
             raise GrownRow(error.cut, self._name_message(error.cut)) from None
-        self._finish()
 
     def _finish(self) -> None:
         """Deal with the last records, which may be rejected or half written."""
@@ -172,10 +178,12 @@ class RecordPublisher:
             self._transport._publish_rows(feed, self._messages(read(), sent))
         except BaseException as error:
             end = sent[feed.stored - 1][0] if feed.stored else self._checkpoint.lines
-            self._save(stream, end, [record for record in records if record[0] <= end])
+            # The queue has the position, so the next run does not need this save. Its error would hide the first one.
+            with suppress(FileError):
+                self._save(stream, end, [record for record in records if record[0] <= end])
             if not isinstance(error, PublishIncomplete):
                 raise
-            if isinstance(error.__cause__, CorruptInput | InvalidRecord) and feed.stored == len(sent):
+            if isinstance(error.__cause__, CorruptInput | FileError | InvalidRecord) and feed.stored == len(sent):
                 raise error.__cause__ from None
             raise self._describe(error, sent) from error
         if records and records[-1:] != sent[-1:]:
@@ -249,12 +257,16 @@ class RecordPublisher:
                 maybe += " (--resume does not publish them twice)"
         return CommandError(self._with_status(text, maybe), INTERRUPTED if self._has_signal else code_of(error))
 
-    def _with_status(self, text: str, maybe: str = "", advice: str = "") -> str:
-        """Add to a text what was published, and how to continue."""
+    def _status(self, maybe: str = "") -> str:
+        """Say what this run has published and rejected."""
         done = count(self._published, "message was", "messages were") if self._published else "nothing was"
         duplicates = f" (not counting {count(self._duplicates, 'duplicate')})" if self._duplicates else ""
         if self._rejects is not None and self._rejects.count:
             maybe += f"; {count(self._rejects.count, 'record is', 'records are')} in {self._rejects.path}"
+        return f"{done} published{duplicates}{maybe}"
+
+    def _with_status(self, text: str, maybe: str = "", advice: str = "") -> str:
+        """Add to a text what was published, and how to continue."""
         lines = self._checkpoint.lines
         how = f"continue with --skip {lines}" if lines else "start again"
         if self._checkpoint.file is not None:
@@ -263,7 +275,7 @@ class RecordPublisher:
         elif lines and self._reader.source.is_pipe:
             # The next run may get new lines, which --skip would drop.
             how = f"continue with the input after {self._reader.unit} {lines}"
-        return f"{text}; {done} published{duplicates}{maybe}; {advice}{how}"
+        return f"{text}; {self._status(maybe)}; {advice}{how}"
 
 
 def _as_message(item: Any) -> Message:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
 import orjson
 
 from ...errors import ConfigError
+from .file_errors import trying_to
 from .reading.records import Record
 
 START = b'{"line":'
@@ -20,7 +22,7 @@ class Rejects:
     It only grows. A run that is repeated or continued does not add a record twice.
 
     Attributes:
-        count: How many records this run has set aside.
+        count: How many records this run has saved.
     """
 
     def __init__(self, path: Path, others: tuple[Path | None, ...]) -> None:
@@ -29,15 +31,15 @@ class Rejects:
         self.path = path
         self.count = 0
         self._known: set[int] = set()
-        self._is_saved = True
-        self._is_file = path.is_file() or not path.exists()
+        self._unsaved: list[bytes] = []
         self._is_cut = False
-        if path.is_file():
-            self._read()
-        try:
-            self._file = path.open("ab")
-        except OSError as error:
-            raise ConfigError(f"cannot write the file of --reject, {path}: {error.strerror}") from error
+        self._writing = f"write the file of --reject, {path}"
+        with trying_to(f"read the file of --reject, {path}"):
+            self._is_file = path.is_file() or not path.exists()
+            if path.is_file():
+                self._read()
+        with trying_to(self._writing):
+            self._file = path.open("ab", buffering=0)
 
     def _read(self) -> None:
         with self.path.open("rb") as file:
@@ -53,22 +55,40 @@ class Rejects:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._file.close()
+        with suppress(OSError):  # `save` has already made sure that the records are stored.
+            self._file.close()
 
     def add(self, record: Record, cause: str) -> None:
-        """Set a record aside. Bytes that are not UTF-8 are written as escapes."""
+        """Set a record aside until `save`. Bytes that are not UTF-8 are written as escapes."""
         number, text, line, _ = record
         place = {"line": line} if number == line else {"line": line, "record": number}
         cause = cause.encode(errors="backslashreplace").decode()
         entry = orjson.dumps(place | {"cause": cause, "text": text.decode(errors="backslashreplace")}) + b"\n"
-        self.count += 1
-        if hash(entry) not in self._known:
-            self._file.write(b"\n" * self._is_cut + entry)
-            self._file.flush()
-            self._is_cut = self._is_saved = False
+        self._unsaved.append(entry)
 
     def save(self) -> None:
         """Make sure that the records survive a crash of the machine, before the progress passes them."""
-        if not self._is_saved and self._is_file:
-            os.fsync(self._file.fileno())
-        self._is_saved = True
+        entries, self._unsaved = self._unsaved, []
+        if not entries:
+            return
+        data = b"".join([entry for entry in entries if hash(entry) not in self._known])
+        if data and self._is_cut:
+            data, self._is_cut = b"\n" + data, False
+        with trying_to(self._writing):
+            self._append(data)
+        self.count += len(entries)
+
+    def _append(self, data: bytes) -> None:
+        descriptor, written = self._file.fileno(), 0
+        size = os.fstat(descriptor).st_size
+        try:
+            while written < len(data):
+                written += os.write(descriptor, data[written:])
+            if self._is_file:
+                os.fsync(descriptor)
+        except OSError:
+            # Half an entry is not JSON, and the next run would trust a whole one that has not reached the disk.
+            with suppress(OSError):
+                if os.fstat(descriptor).st_size == size + written:  # Another import may share the file.
+                    self._file.truncate(size)
+            raise

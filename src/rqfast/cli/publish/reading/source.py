@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import IO, Any, Literal, Self
 
 from ....errors import ConfigError, RqfastError
+from ..file_errors import TEMPORARY, FileError, trying_to
 
 BLOCK_SIZE = 1 << 20
 # How long a pipe can be empty before its block ends, in seconds. Small blocks would need many commits.
@@ -71,10 +72,14 @@ class Source:
 
     def __init__(self, file: Path | None, encoding: str | None) -> None:
         self.name = "-" if file is None else os.fspath(file.absolute())
-        self.size = file.stat().st_size or None if file is not None and file.is_file() else None
+        self._reading = "read stdin" if file is None else f"read the file of --file, {file}"
+        if file is None and sys.stdin is None:
+            raise ConfigError("stdin is closed; pass the input through a pipe, or name it with --file")
+        with trying_to(self._reading):
+            self.size = file.stat().st_size or None if file is not None and file.is_file() else None
+            raw: Any = sys.stdin.buffer if file is None else _open(file)
         self.label = "the input" if file is None else self.name
         self._encoding = encoding
-        raw: Any = sys.stdin.buffer if file is None else _open(file)
         self._raw: Any = raw if hasattr(raw, "peek") else io.BufferedReader(raw)
         self.is_pipe = _is_pipe(raw)
         self.is_cut = False
@@ -113,7 +118,7 @@ class Source:
             return
         if not self.is_pipe:
             start, self._rest = b"", self._unpacked()
-        with tempfile.TemporaryFile() as copy:
+        with trying_to(TEMPORARY), tempfile.TemporaryFile() as copy:
             copy.writelines(chain([start], self._rest))
             copy.seek(0)
             yield copy
@@ -155,9 +160,11 @@ class Source:
                 yield text.encode(errors="surrogatepass")
 
     def _unpacked(self) -> Iterator[bytes]:
-        is_gzip = self._raw.peek(1).startswith(b"\x1f") or self.name.lower().endswith(".gz")
+        with trying_to(self._reading):
+            is_gzip = self._raw.peek(1).startswith(b"\x1f") or self.name.lower().endswith(".gz")
         file = gzip.GzipFile(fileobj=self._raw) if is_gzip else self._raw
-        block, reads, cause = bytearray(), 0, None
+        block, reads = bytearray(), 0
+        failure: RqfastError | None = None
         try:
             while data := file.read1(BLOCK_SIZE - len(block)):
                 block += data
@@ -166,13 +173,15 @@ class Source:
                     yield bytes(block)
                     block, reads = bytearray(), 0
         except EOFError:
-            cause = "is incomplete: the compressed data ends too early"
+            failure = CorruptInput(f"{self.label} is incomplete: the compressed data ends too early")
         except (zlib.error, gzip.BadGzipFile) as error:
-            cause = f"is damaged or not a gzip file: {error}"
+            failure = CorruptInput(f"{self.label} is damaged or not a gzip file: {error}")
+        except OSError as error:
+            failure = FileError(self._reading, error)
         if block:
             yield bytes(block)
-        if cause:
-            raise CorruptInput(f"{self.label} {cause}")
+        if failure:
+            raise failure
 
     def _has_more(self) -> bool:
         """Return True if the next read does not have to wait."""
