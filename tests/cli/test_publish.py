@@ -135,6 +135,37 @@ def test_what_does_not_go_together(arguments: list[str], told: str) -> None:
     assert ran.err.startswith("rqfast publish: ") and told in ran.err and ran.err.count("\n") == 1
 
 
+@pytest.mark.parametrize(
+    ("arguments", "told"),
+    [
+        ("jan.csv --group-field x", "so --group-field does not apply; to publish the records of a file, pass --file j"),
+        ("jan.csv", "pass --file jan.csv instead of GROUP\n"),
+        (
+            "mistyped.csv --no-quoting",
+            "so --no-quoting does not apply; to publish the records of a file, pass --file F",
+        ),
+        ("g jan.csv", "pass --file jan.csv instead of GROUP and PAYLOAD; to publish it as one message, pass - < jan"),
+        ("g @jan.csv", "pass --file FILE instead"),
+        ("g -", "pass --file FILE instead"),
+        ("jan.csv feb.csv --group-field x", "pass --file "),
+        ("jan.csv 1 mar.csv", "with --file once for each"),
+        ("--file jan.csv feb.csv", "with --file once for each"),
+        ("--file jan.csv feb.csv mar.csv apr.csv --group-field x", "with --file once for each"),
+    ],
+)
+@pytest.mark.parametrize("on_terminal", [False, True])
+def test_a_file_as_an_argument(arguments: str, told: str, on_terminal: bool, folder: Path) -> None:
+    for name in ("jan.csv", "feb.csv"):
+        (folder / name).write_text("x\n1\n")
+    ran = call("publish", "--url", "q.db", "--create", *arguments.split(), stdin=b"{}\n{}\n", on_terminal=on_terminal)
+    assert ran.status == 2 and told in ran.err and not (folder / "q.db").exists()
+
+
+def test_a_group_can_have_the_name_of_a_file(folder: Path) -> None:
+    (folder / "1").touch()
+    assert call("publish", "--url", "q.db", "--create", "1", "1").ok.out == "1\n"
+
+
 def test_a_field_that_is_not_there(folder: Path) -> None:
     ran = call("publish", "--url", "q.db", "--create", "--group-field", "shop", stdin=lines_of(ROWS[0]))
     assert (

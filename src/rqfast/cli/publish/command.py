@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
@@ -20,6 +21,7 @@ from ..common.console import print_result
 from ..common.database import IN_MEMORY, describe_target, open_queue
 from ..common.exit_codes import CommandError, InvalidUsage
 from ..common.options import Create, Json, Queue, Url, duration_option
+from ..common.text import quote
 from .checking import check_records, print_checked
 from .checkpoint import Checkpoint
 from .file_errors import FileError, reporting
@@ -39,8 +41,17 @@ DELIMITER_NAMES = {"tab": "\t", "\\t": "\t", "comma": ",", "semicolon": ";", "pi
 STDIN = "-"
 
 
+def _notice_files(context: typer.Context, group: str | None) -> str | None:
+    """Let `publish` refuse the files that a shell has made of *.csv. The parser's error would not mention --file."""
+    context.allow_extra_args = group is not None and os.path.isfile(group)
+    return group
+
+
 def publish(
-    group: Annotated[str | None, typer.Argument(help="Group of the message.", metavar="GROUP")] = None,
+    context: typer.Context,
+    group: Annotated[
+        str | None, typer.Argument(help="Group of the message.", metavar="GROUP", callback=_notice_files)
+    ] = None,
     event: Annotated[
         str | None, typer.Argument(help="Payload as JSON. Use - to read it from stdin.", metavar="PAYLOAD")
     ] = None,
@@ -140,12 +151,22 @@ def publish(
     }
     _check_encoding(encoding)
     if group is not None:
-        reading = (file, file_format, delimiter, quoting, bytes_as, group_field, key_field, dedup_field)
-        if skip or any(one is not None for one in (*reading, resume, reject)):
-            raise InvalidUsage("GROUP publishes a single message; omit it to publish lines")
+        reading: dict[str, object] = {
+            "--group-field": group_field,
+            "--key-field": key_field,
+            "--dedup-field": dedup_field,
+            "--format": file_format,
+            "--delimiter": delimiter,
+            "--quoting" if quoting else "--no-quoting": quoting,
+            "--bytes": bytes_as,
+            "--skip": skip or None,
+            "--resume": resume,
+            "--reject": reject,
+        }
+        _check_single(group, event, file is not None or bool(context.args), reading)
         if if_waiting is not None and key is None:
             raise InvalidUsage("--if-waiting needs --key")
-        payload = _payload(event, encoding)
+        payload = _payload(group, event, encoding)
         with _open(url, queue, create, dry_run, compress) as transport:
             seq = transport.publish(group and group_prefix + group, payload, dedup_id=dedup_id, key=key, **options)
         if dry_run:
@@ -204,6 +225,20 @@ def _open(
     return open_queue(url, queue, create=create, compress=compress, **options)
 
 
+def _check_single(group: str, payload: str | None, has_files: bool, reading: dict[str, object]) -> None:
+    """Refuse files and the options for records next to GROUP."""
+    if has_files:
+        raise InvalidUsage(
+            "GROUP publishes a single message, and --file one file; to publish files, omit GROUP and PAYLOAD, and run "
+            "the command with --file once for each"
+        )
+    for name, value in reading.items():
+        if value is not None:
+            raise InvalidUsage(
+                f"GROUP publishes a single message, so {name} does not apply; {_use_file(group, payload)}"
+            )
+
+
 def _check_record_options(
     key: str | None, key_field: str | None, dedup_id: str | None, dedup_field: str | None, if_waiting: str | None
 ) -> None:
@@ -243,17 +278,27 @@ def _per_second(text: str) -> float:
     return messages / seconds
 
 
-def _payload(text: str | None, encoding: str | None) -> bytes:
+def _use_file(group: str, payload: str | None) -> str:
+    """Return advice for a user who may have passed a file as an argument."""
+    name = next((quote(one) for one in (payload, group) if one and os.path.isfile(one)), "FILE")
+    return f"to publish the records of a file, pass --file {name} instead of GROUP{' and PAYLOAD' * bool(payload)}"
+
+
+def _payload(group: str, text: str | None, encoding: str | None) -> bytes:
     """Return the payload as it was given, after a check that it is JSON."""
     if text is None:
-        raise InvalidUsage("PAYLOAD is missing after GROUP")
+        raise InvalidUsage(f"PAYLOAD is missing after GROUP; {_use_file(group, text)}")
     raw = _read_stdin(encoding) if text == STDIN else text.encode(errors="surrogateescape")
     try:
         load_json(raw)
     except ValueError as error:
-        cause = "a text needs double quotes inside, as in '\"hello\"'"
-        if isinstance(error, JSONDecodeError) and raw.lstrip().startswith((b"{", b"[", b'"', b"NaN")):
+        cause = f"a text needs double quotes inside, as in '\"hello\"'; {_use_file(group, text)}"
+        if os.path.isfile(text):
+            cause = f"{_use_file(group, text)}; to publish it as one message, pass - < {quote(text)} as PAYLOAD"
+        elif isinstance(error, JSONDecodeError) and raw.lstrip().startswith((b"{", b"[", b'"', b"NaN")):
             cause = describe_json_error(error, raw, 1)
+            if text == STDIN and "after document" in error.msg:
+                cause += f"; {_use_file(group, text)}"
         raise InvalidUsage(f"the payload must be JSON; {cause}") from None
     return raw.strip()
 
@@ -263,7 +308,7 @@ def _read_stdin(encoding: str | None) -> bytes:
     for block in Source(None, encoding).blocks():
         data += block
         if len(data) > MAX_RECORD:
-            raise CommandError(f"{TOO_LARGE}; to publish many, omit GROUP")
+            raise CommandError(f"{TOO_LARGE}; to publish many, omit GROUP and PAYLOAD")
     return bytes(data)
 
 
