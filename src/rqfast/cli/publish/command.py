@@ -318,5 +318,6 @@ def _headers(options: list[str] | None) -> dict[str, Header] | None:
         name, equals, value = option.partition("=")
         if not equals or not name:
             raise InvalidUsage(f"--header must be NAME=VALUE, got {option}")
-        headers[name] = value
+        if headers.setdefault(name, value) != value:
+            raise InvalidUsage(f"a header can have only one value, but --header gives {name!r} several")
     return headers or None
