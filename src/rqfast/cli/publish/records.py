@@ -27,6 +27,7 @@ from .file_errors import FileError, reporting
 from .reading.messages import MessageFormat
 from .reading.reader import Reader
 from .reading.records import Chunk, InvalidRecord, Record
+from .reading.shapes import PUBLISH_OUTPUT
 from .reading.source import CorruptInput
 from .reading.table_records import CHOOSE_BYTES
 from .rejects import Rejects
@@ -268,6 +269,8 @@ class RecordPublisher:
     def _with_status(self, text: str, maybe: str = "", advice: str = "") -> str:
         """Add to a text what was published, and how to continue."""
         lines = self._checkpoint.lines
+        if not lines and text.endswith(PUBLISH_OUTPUT):
+            return f"{text}; {self._status(maybe)}"
         how = f"continue with --skip {lines}" if lines else "start again"
         if self._checkpoint.file is not None:
             same = " with the same input from its start" if self._reader.source.is_pipe else ""

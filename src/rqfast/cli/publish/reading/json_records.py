@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator
 
 from ...._core import json_value_end
 from .records import MAX_RECORD, TOO_LARGE, Chunk, InvalidRecord, LongLine, Record, split_lines
+from .shapes import ANY_SHAPE
 
 # Files that were joined have byte order marks and Ctrl-Z in the middle. RFC 7464 puts 0x1E before each value.
 BETWEEN_VALUES = b", \n\r\t\x1a\x1e" + BOM_UTF8
 OPEN, CLOSE = b"[]"
-WRAPPED = "if the records are in a list inside an object, extract them first, as with jq -c '.data[]'"
 
 
 def read_json_lines(blocks: Iterable[bytes]) -> Iterator[Chunk]:
@@ -19,6 +19,8 @@ def read_json_lines(blocks: Iterable[bytes]) -> Iterator[Chunk]:
     last = 0
     for lines in split_lines(map(_with_lf, blocks)):
         cause = TOO_LARGE if type(lines[0]) is LongLine else None
+        if cause and not last and lines[0].startswith(b"{"):
+            cause += f"; {ANY_SHAPE}"
         records: list[Record] = [
             (number, text, number, cause)
             for number, line in enumerate(lines, last + 1)
@@ -36,7 +38,7 @@ def read_json(blocks: Iterable[bytes]) -> Iterator[Chunk]:
         if records:
             yield records[-1][0], records
         if len(splitter.rest) > MAX_RECORD:
-            hint = "check its closing bracket" if splitter.in_array else WRAPPED
+            hint = "check its closing bracket" if splitter.in_array else ANY_SHAPE
             raise InvalidRecord(splitter.line, f"{TOO_LARGE}; {hint}")
     if splitter.rest:
         raise InvalidRecord(splitter.line, "the JSON value that begins here is incomplete")

@@ -18,9 +18,9 @@ from ....tables.paths import ABSENT, FieldReader, MissingKeys, find, last_parent
 from ....texts.text import listed
 from ....texts.units import parse_duration
 from ...common.console import print_error
-from .json_records import WRAPPED
 from .reader import Reader
 from .records import WRONG_ENCODING, Record, SpelledFields, is_damaged
+from .shapes import has_ids, table_advice, wrapper_advice
 
 FIELDS = Message.__dataclass_fields__.keys()
 # A whole number that was written as a float, such as 7.0 or 1.23457E+11.
@@ -125,7 +125,8 @@ class MessageFormat:
         try:
             text = id_text(value)
         except ValueError as error:
-            raise ValueError(f"{_needs(name)}, got {error}") from None
+            advice = table_advice(payload, self._has_group)
+            raise ValueError(_joined(f"{_needs(name)}, got {error}", advice)) from None
         if text is None and not is_key:
             raise ValueError(f"{_needs(name)}, got an empty value")
         return text or ""
@@ -144,9 +145,18 @@ class MessageFormat:
         if is_key and not self.reader.is_csv:
             self._missing_keys.add(payload)
         elif type(payload) is dict:
-            raise ValueError(f"{_needs(name)}; {self._instead(payload, name)}{_wrapped(payload)}")
+            if name != self.reader.group_field or self.reader.is_csv:
+                raise ValueError(_joined(_needs(name), self._instead(payload, name)))
+            if advice := table_advice(payload, self._has_group):
+                raise ValueError(_joined(_needs(name), advice))
+            advice = wrapper_advice(payload, self._has_group)
+            raise ValueError(_joined(_needs(name), self._instead(payload, name), advice))
         else:
             raise ValueError(f"the payload must be an object with the field {name!r}, got {type(payload).__name__}")
+
+    def _has_group(self, value: Any) -> bool:
+        name = self.reader.group_field
+        return name is not None and find(value, name, self._read) is not ABSENT
 
     def _instead(self, payload: Any, name: str) -> str:
         """Say what a payload has instead of a field."""
@@ -156,6 +166,8 @@ class MessageFormat:
             if self.reader.is_csv:
                 cause = f"text, like all cells, and the columns are {listed(payload)}"
             return f"{repr(start) if start else 'its payload'} is {cause}"
+        if has_ids(parent) and not self.reader.is_csv:
+            return f"{repr(start) if start else 'its payload'} looks keyed by ids"
         names = listed(parent) or "none"
         return f"the fields of {start!r} are {names}" if start else f"its fields are {names}"
 
@@ -176,18 +188,19 @@ def _needs(name: str) -> str:
     return f"the payload must have a text or a whole number in the field {name!r}"
 
 
-def _wrapped(value: Any) -> str:
-    """Return advice if the value may be an envelope around the records."""
-    items = value.values() if isinstance(value, dict) else ()
-    return f"; {WRAPPED}" if any(isinstance(one, list) and one and isinstance(one[0], dict) for one in items) else ""
+def _joined(*parts: str | None) -> str:
+    return "; ".join(filter(None, parts))
+
+
+def _is_message(value: Any) -> bool:
+    return type(value) is dict and "group_id" in value and "event" in value
 
 
 def _whole_message(text: bytes, value: Any) -> tuple[Any, Any, JsonText, dict[str, Any] | None]:
     """Return the group, the payload, the payload with the digits of the text, and the options."""
-    if type(value) is not dict or "group_id" not in value or "event" not in value:
-        raise ValueError(
-            f'a line must be an object with "group_id" and "event", unless --group-field is used{_wrapped(value)}'
-        )
+    if not _is_message(value):
+        needs = 'a line must be an object with "group_id" and "event", unless --group-field is used'
+        raise ValueError(_joined(needs, table_advice(value, _is_message) or wrapper_advice(value, _is_message)))
     has_options = len(value) > 2
     try:
         event = dump_json(value["event"])
