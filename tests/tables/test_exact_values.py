@@ -201,7 +201,11 @@ class Struct(msgspec.Struct):
     "row", [Model(g="a", tags={1}, v=np.int64(1)), Model(g="a", tags={1}, v=b"\xff"), Struct("a", np.int64(1))]
 )
 def test_the_field_that_a_model_cannot_write_is_named(row):
-    assert "row 0: in the field 'v': " in refusal([row], group="g")
+    text = refusal([row], group="g")
+    if type(row).__name__ == "Struct":
+        assert "row 0: event cannot be stored as JSON: " in text and "is unsupported in the field 'v'; " in text
+    else:
+        assert "row 0: in the field 'v': " in text
 
 
 def test_an_index_that_a_column_hides_is_logged_once(caplog):

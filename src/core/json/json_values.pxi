@@ -10,6 +10,7 @@ from libc.string cimport strstr
 from rqfast.encoding.json_forms import field_with, form_of, is_kind, members_of, plain_names, plain_row, record
 from rqfast.encoding.model_json import model_json
 from rqfast.encoding.object_fields import UnreadableField
+from rqfast.encoding.refusals import explain_refusal
 
 # orjson writes the time 01:02:03.075 as "01:02:03.75000", rounds offsets, and refuses a time with a zone. It misses the
 # fields of a dataclass that are not in `__dict__`, and the items that a subclass of dict or list keeps elsewhere.
@@ -205,15 +206,6 @@ cdef object _convert = _json_form
 cdef object _convert_and_adapt = _adapted_json_form
 
 
-def _has_no_form(value):
-    try:
-        dump_json(value)
-    except TypeError as error:
-        raise_interrupt(error)
-        return True
-    return False
-
-
 cdef str _in_field(object value, object is_bad):
     path = field_with(value, is_bad)
     return f" in the field {path!r}" if path else ""
@@ -230,9 +222,7 @@ cdef bytes _event_json(object event):
         raise TypeError(f"event cannot be stored as JSON: {error}") from error.__cause__
     except TypeError as error:
         raise_interrupt(error)
-        raise TypeError(
-            f"event cannot be stored as JSON: {error}{_in_field(event, _has_no_form)}; convert it to text or a number, or "
-            "pass the option encode=") from error
+        raise TypeError(f"event cannot be stored as JSON: {explain_refusal(event, error, dump_json)}") from error
 
 
 cdef tuple _PLAIN = (list, str, int, float, bool, type(None))

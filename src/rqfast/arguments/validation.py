@@ -88,7 +88,10 @@ def headers(value: Any) -> str | None:
     try:
         text = orjson.dumps(plain, option=orjson.OPT_PASSTHROUGH_SUBCLASS)
     except TypeError as error:
-        raise InvalidMessage(f"headers cannot be stored: {error}", "headers") from None
+        # orjson says "key must be str" also for a subclass of str.
+        kind = next((type(name).__name__ for name in plain if type(name) is not str), None)
+        cause = f"each name must be a plain str, got {kind}" if kind else error
+        raise InvalidMessage(f"headers cannot be stored: {cause}", "headers") from None
     if len(text) > MAX_HEADERS:
         raise InvalidMessage(f"headers must be at most 64 KiB, got {len(text):,} bytes", "headers")
     return text.decode()

@@ -298,28 +298,40 @@ def members_of(value: Any) -> Iterable[tuple[Any, Any]]:
     return ()
 
 
+def is_model(value: Any) -> bool:
+    """Return whether pydantic or msgspec writes this value."""
+    return is_kind(type(value), "msgspec", "Struct") or is_kind(type(value), "pydantic.main", "BaseModel")
+
+
 def refused_field(model: Any) -> str | None:
     """Return the first field that pydantic or msgspec cannot write. Their own errors name none."""
     is_struct = is_kind(type(model), "msgspec", "Struct")
-    for name, value in members_of(model) if is_struct or is_kind(type(model), "pydantic.main", "BaseModel") else ():
+    for name, value in members_of(model) if is_model(model) else ():
         try:
             sys.modules["msgspec"].json.encode(value) if is_struct else model.model_dump_json(include={name})
-        except (TypeError, ValueError) as error:
-            raise_interrupt(error)
-            return str(name)
         except AttributeError:  # pydantic 1
             break
+        except Exception as error:  # msgspec raises RecursionError for a cycle.
+            raise_interrupt(error)
+            return str(name)
     return None
 
 
 def field_with(value: Any, is_bad: Callable[[Any], bool]) -> str:
     """Return the path to the innermost bad part of a value, such as "lines[2].photo". It is "" for the value itself."""
+    return bad_part(value, is_bad, members_of)[0]
+
+
+def bad_part(
+    value: Any, is_bad: Callable[[Any], bool], members: Callable[[Any], Iterable[tuple[Any, Any]]]
+) -> tuple[str, Any]:
+    """Return the path of `field_with`, and the part at its end. The search descends only into `members`."""
     path = ""
     for _ in range(MAX_PATH):
         try:
-            name, value = next((name, one) for name, one in members_of(value) if is_bad(one))
+            name, value = next((name, one) for name, one in members(value) if is_bad(one))
         except (StopIteration, TypeError) as error:
             raise_interrupt(error)
             break
         path += f"[{name}]" if type(name) is int else f".{name}"
-    return path.removeprefix(".")[:200]
+    return path.removeprefix(".")[:200], value

@@ -11,6 +11,7 @@ hiddenimports: list[str] = [
     "array", "binascii", "bisect", "copy", "dataclasses", "enum", "json", "orjson",
     "rqfast.errors", "rqfast.interrupts", "rqfast.texts.extras",
     "rqfast.encoding.json_forms", "rqfast.encoding.model_json", "rqfast.encoding.object_fields",
+    "rqfast.encoding.refusals",
     # Pickles of the first release name this module.
     "rqfast.model",
     *modules_of("tables"),
