@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import sqlite3
 from collections.abc import Callable
@@ -19,6 +20,7 @@ from rqfast import OutcomeUnknown, PublishIncomplete, RqfastError, SchemaError, 
 from rqfast.arguments.database_url import parse_database_url
 from rqfast.verify.report import OK
 from rqfast.verify.run import verify
+from tests.support import command
 from tests.support.backends import COLOURS
 from tests.support.processes import ChildProcess, join_all
 from tests.support.storage import filled, give_up_rights, small_disk, without_sync
@@ -227,6 +229,35 @@ def read_only(folder: str) -> None:
 @pytest.mark.slow
 def test_a_file_or_a_folder_that_is_read_only(tmp_path: Path) -> None:
     in_child(read_only, str(tmp_path))
+
+
+def refusals(path: str, named: list[str], is_foreign: bool) -> None:
+    give_up_rights()
+    texts = []
+    for colour in COLOURS:
+        with pytest.raises(StatementError) as caught:
+            open_address(Address(path, {}, colour))
+        texts.append(str(caught.value))
+    texts += [command.call(*words, "--url", path).err for words in (["stats"], ["compact"], ["publish", "g", "1"])]
+    if not os.access(f"{os.path.realpath(path)}-wal", os.R_OK, effective_ids=True):
+        texts.append(command.call("verify", "--url", path).err)
+    for text in texts:
+        assert re.findall(r"(\S+) \(owner \S+, group \S+, mode \d+\)", text) == named, text
+        assert ("chmod g+s" in text) == is_foreign and "do not delete" in text, text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("suffixes", "mode"), [(["-wal"], 0o444), (["-shm"], 0o444), (["-wal", "-shm"], 0)])
+def test_the_error_names_the_side_files_that_cannot_be_written(tmp_path: Path, suffixes: list[str], mode: int) -> None:
+    path, is_foreign = tmp_path / "queue.db", os.geteuid() == 0
+    (tmp_path / "link.db").symlink_to(path)
+    with rqfast.connect(path) as holder:
+        holder.publish("g", 1)
+        for suffix in suffixes:
+            os.chmod(f"{path}{suffix}", mode)
+            if is_foreign:
+                os.chown(f"{path}{suffix}", 61002, 61002)
+        in_child(refusals, str(tmp_path / "link.db"), [f"queue.db{suffix}" for suffix in suffixes], is_foreign)
 
 
 def test_what_is_no_file(tmp_path: Path) -> None:

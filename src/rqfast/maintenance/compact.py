@@ -50,8 +50,9 @@ def compact_file(path: str) -> Compacted:
     """
     if not os.path.isfile(path):
         raise SchemaError(f"{path}: there is no such database")
-    check_writable(path)
     real = os.path.realpath(path)
+    # A log that cannot be written would look like one that a reader keeps in use.
+    check_writable(path, f"{real}-wal", f"{real}-shm")
     before = file_size(real) + file_size(f"{real}-wal")
     try:
         with closing(connect(real, BUSY_TIMEOUT)) as connection:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 from ..backends.sqlite.connection_class import CONNECTION
+from ..backends.sqlite.permissions import explain_permissions
 from ..backends.sqlite.unwrapped import unwrapped
 from ..backends.sqlite.write_lock import WriteLock
 from ..errors import RqfastError, SchemaError, Unavailable
@@ -59,7 +60,9 @@ def opened(path: Path, mode: str = "mode=rw", *, name: str | None = None) -> Ite
         if code == sqlite3.SQLITE_INTERRUPT:
             raise KeyboardInterrupt from None
         kinds = {sqlite3.SQLITE_CORRUPT: Damaged, sqlite3.SQLITE_NOTADB: Damaged, sqlite3.SQLITE_BUSY: Unavailable}
-        raise kinds.get(code, RqfastError)(f"{name}: {error}; nothing was changed") from error
+        advice = explain_permissions(str(path), code)
+        text = f"{name}: {error}; nothing was changed" + (f"; {advice}" if advice else "")
+        raise kinds.get(code, RqfastError)(text) from error
 
 
 def _skip_unreadable_objects(db: sqlite3.Connection) -> None:

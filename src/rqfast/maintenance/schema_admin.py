@@ -18,6 +18,7 @@ import orjson
 from ..arguments.database_url import DISCOVER_VARIABLE, DatabaseUrl, is_on, parse_nodes, sqlite_path
 from ..backends.base import ReadFunction
 from ..backends.sqlite.connection import Connection
+from ..backends.sqlite.permissions import explain_permissions
 from ..backends.sqlite.reserve import NO_LOAD, Reserve, Steps
 from ..backends.sqlite.shrink import shrink_now
 from ..errors import ConfigError, SchemaError
@@ -252,4 +253,5 @@ async def _on_sqlite(url: str, timeout: float) -> AsyncIterator[AdminConnection]
         try:
             yield AdminConnection(read, write)
         except sqlite3.Error as error:
-            raise SchemaError(f"{path}: {error}") from error
+            advice = explain_permissions(path, getattr(error, "sqlite_errorcode", None) or 0)
+            raise SchemaError(f"{path}: {error}" + (f"; {advice}" if advice else "")) from error

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
@@ -28,6 +29,9 @@ from .report import Finding, Report, TableState
 TIMEOUT = 60.0
 # The maximum number of rows in a page, and of characters in its payloads.
 PAGE_ROWS, PAGE_CHARACTERS = 1000, 4 << 20
+
+# These errors say nothing about the content of a file.
+_NO_ACCESS = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_BUSY)
 
 # Where the first page starts, by the header `key` of its statement.
 _FIRST_KEYS = {"number": -(1 << 63), "text": ""}
@@ -101,6 +105,8 @@ async def _check_file(database: AdminConnection, report: Report) -> None:
     try:
         rows = await database.read([Statements(None).verify["integrity"]])
     except STATEMENT_ERRORS as error:
+        if getattr(error, "sqlite_errorcode", 0) & 0xFF in _NO_ACCESS:
+            raise
         rows = [[str(error)]]
     report.findings += _integrity_findings(rows, "the file")
 

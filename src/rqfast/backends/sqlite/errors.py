@@ -7,12 +7,13 @@ import sqlite3
 
 from ...errors import DiskError, OutcomeUnknown, RqfastError, SchemaError, StatementError, is_users_statement
 from ...interrupts import raise_interrupt
+from .permissions import explain_permissions, may_access
 
 _SCHEMA = ("no such", "there is no", "table ", "duplicate column")
 _ADVICE = {
     sqlite3.SQLITE_FULL: "free some disk space, then try again",
     sqlite3.SQLITE_IOERR: "check the disk (space, quota, hardware), then try again",
-    sqlite3.SQLITE_READONLY: "the file and its folder must be writable for this user",
+    sqlite3.SQLITE_READONLY: "the file, its -wal and -shm, and its folder must be writable for this user",
     sqlite3.SQLITE_CANTOPEN: "it must be a file, in a folder that is there and writable for this user",
     sqlite3.SQLITE_CORRUPT: "the file is damaged; stop all programs that use it, and restore it from a backup",
     sqlite3.SQLITE_NOTADB: "this is not a SQLite database, or it is damaged; check the path",
@@ -55,7 +56,7 @@ def translate_error(error: sqlite3.Error, path: str, doing: str) -> RqfastError:
     if isinstance(error, NoRoom):
         message = f"{path}: {text}; nothing was applied; {_MAKE_ROOM}"
     else:
-        advice = _ADVICE.get(code & 0xFF)
+        advice = explain_permissions(path, code) or _ADVICE.get(code & 0xFF)
         message = f"{path}: {text} ({doing}); nothing was applied" + (f"; {advice}" if advice else "")
     if code & 0xFF not in (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR):
         return StatementError(message, text, doing)
@@ -64,16 +65,15 @@ def translate_error(error: sqlite3.Error, path: str, doing: str) -> RqfastError:
     return translated
 
 
-def check_writable(path: str) -> None:
-    """Raise StatementError for a file that cannot be written.
+def check_writable(path: str, *side_files: str) -> None:
+    """Raise StatementError if the file or one of `side_files` exists, but cannot be written.
 
     SQLite would open it and create a read-only log, which stays read-only when the file is writable again.
     """
-    # Check the effective user, if the system supports it.
-    effective = os.access in os.supports_effective_ids
-    if os.path.isfile(path) and not os.access(path, os.W_OK, effective_ids=effective):
-        text = "attempt to write a readonly database"
-        raise StatementError(f"{path}: {text}; nothing was applied; {_ADVICE[sqlite3.SQLITE_READONLY]}", text, "open")
+    if any(os.path.isfile(name) and not may_access(name, os.W_OK) for name in (path, *side_files)):
+        text, code = "attempt to write a readonly database", sqlite3.SQLITE_READONLY
+        advice = explain_permissions(path, code) or _ADVICE[code]
+        raise StatementError(f"{path}: {text}; nothing was applied; {advice}", text, "open")
 
 
 def is_busy(error: sqlite3.Error) -> bool:
