@@ -10,14 +10,18 @@ groups:
           summary: "Queue {{ $labels.queue }}: a ready message has waited for {{ $value | humanizeDuration }}"
           description: "Workers are missing, too few or too slow. See the panels Ready, Running and Handle time."
 
+      # A program that calls claim itself may count nothing in rqfast_handled_total. Its work shows in the gauges of the
+      # queue, which fall now and then. resets() counts these falls.
       - alert: RqfastNothingHandled
         expr: >-
-          sum(rqfast_messages{state="ready"}) > 0
+          max by (queue) (rqfast_oldest_ready_age_seconds) > 600
           and on() (sum(rate(rqfast_handled_total[10m])) or vector(0)) == 0
-        for: 10m
+          unless on(queue) resets(rqfast_messages{state=~"ready|waiting"}[10m]) > 0
+          unless on(queue) resets(rqfast_oldest_running_age_seconds[10m]) > 0
+        for: 5m
         labels: { severity: page }
         annotations:
-          summary: "Messages are ready, but none has been handled for 10 minutes"
+          summary: "Queue {{ $labels.queue }}: messages are ready, but no metric has shown progress for 10 minutes"
           description: "Workers are stopped, cannot reach the database, or hang in their handlers."
 
       - alert: RqfastCannotBeRead
@@ -71,7 +75,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "Queue {{ $labels.queue }}: {{ $labels.subscription }} has messages, but no worker"
-          description: "Start its worker. rqfast subscriptions shows the backlog."
+          description: "Start its worker, unless another program has taken over its groups. rqfast subscriptions shows the backlog."
 
       - alert: RqfastSubscriptionPaused
         expr: max by (subscription) (rqfast_subscription_paused) > 0
