@@ -70,9 +70,12 @@ def test_ready_groups_without_a_subscription_are_named(place, queue):
     queue.publish_many([("e", 1, 1), ("ee", 1), ("p/1", 1), ("p", 1, 2), ("urgent", 1, 3)])
     queue.publish("later", 1, delay=600)
     with running(worker, queue):
-        assert call("workers", *place.options).ok.lines[-1] == "No live subscription matches 2 paused groups: 'ee', 'p'"
+        assert call("workers", *place.options).ok.lines[-2] == "No live subscription matches 2 paused groups: 'ee', 'p'"
         queue.resume()
-        assert call("workers", *place.options).ok.lines[-1] == "No live subscription matches 2 ready groups: 'ee', 'p'"
+        assert call("workers", *place.options).ok.lines[-2:] == [
+            "No live subscription matches 2 ready groups: 'ee', 'p'",
+            "Programs that call claim themselves are not listed, and may serve such groups.",
+        ]
 
 
 def test_the_newest_dead_letter_is_the_one_that_died_last(place, queue):

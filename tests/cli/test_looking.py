@@ -19,6 +19,7 @@ from tests.support.cluster import Cluster, wait_until
 from tests.support.command import call
 from tests.support.devserver import DevServer
 from tests.support.proxy import Proxy
+from tests.support.views import Clock
 
 RED = "\x1b[31mred"
 SHOWN = "\\x1b[31mred"
@@ -176,6 +177,34 @@ def refreshed(poller: TopPoller) -> str:
     """Update the data of `rqfast top` and return its screen."""
     poller.poll()
     return shown(poller.data, poller.now())
+
+
+def test_a_loop_of_claims_is_not_reported_as_missing(place: Place) -> None:
+    with place.open() as queue:
+        queue.publish_many([("a", 1), ("b", 2)])
+        queue.claim("loop", 600)
+    for command in ("stats", "workers"):
+        text = call(command, *place.options).ok.out
+        assert "no worker serves" not in text.lower() and "that call claim themselves" in text
+
+
+def test_top_warns_only_if_it_sees_no_work(tmp_path: Path) -> None:
+    clock, url, warning = Clock(), str(tmp_path / "q.db"), "no worker"
+    with rqfast.connect(url, clock=clock) as queue:
+        queue.publish_many((f"g{n}", n) for n in range(5))
+        poller = TopPoller(queue, url, None, 1.0, now=clock)
+        assert warning not in refreshed(poller)
+        clock.advance(60)
+        assert warning in refreshed(poller)
+        queue.ack(queue.claim())  # No update sees this lease.
+        assert warning not in refreshed(poller)
+        clock.advance(60)
+        assert warning in refreshed(poller)
+        lease = queue.claim("loop", 600)
+        assert warning not in refreshed(poller)
+        queue.nack(lease)
+        clock.advance(1)
+        assert warning not in refreshed(poller)
 
 
 def test_top_tells_how_old_its_figures_are(filled: Place) -> None:

@@ -2,11 +2,14 @@
 
 import html
 import re
+import sqlite3
+from contextlib import closing
 from datetime import timedelta
 
 import pytest
 
 import rqfast
+from rqfast.sql import Statements
 from tests.support.cluster import wait_until
 from tests.web.forms import forms_of, press, send
 from tests.web.incident import blocked, dead_letter, running
@@ -67,13 +70,21 @@ def test_subscriptions_match_by_name_prefix_and_priority(browse, queue, url):
 
 @pytest.mark.slow
 def test_a_group_names_the_causes_in_the_whole_queue(browse, queue):
-    assert "No worker serves this queue" in group_page(browse(), HOSTILE)
+    assert "No worker reports to this queue" in group_page(browse(), HOSTILE)
     queue.pause()
     page = browse(write=True)
     for name, whom, button in (("delayed", "the queue", "Pause"), ("paused", "it", "Resume")):
         text = group_page(page, name)
         assert "The queue is paused" in text and f"until someone resumes {whom}" in text
         assert forms_of(text).keys() & {"Pause", "Resume"} == {button}
+
+
+def test_the_overview_warns_only_if_it_sees_no_work(browse, queue, url):
+    with closing(sqlite3.connect(url)) as db, db:
+        db.execute(f"UPDATE {Statements(None).names['messages']} SET due=due-600")
+    assert '<p class="warning">' not in browse().get("/").text  # A loop of claims holds a message.
+    queue.release("running")
+    assert "and none is running" in browse().get("/").text
 
 
 @pytest.mark.slow

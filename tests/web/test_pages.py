@@ -112,7 +112,7 @@ def test_a_message_shows_its_steps(browse: Open, queue: rqfast.Transport[Any]) -
 def test_live_workers(browse: Open, url: str) -> None:
     page = browse()
     for path in ("/", "/workers"):
-        assert "No worker serves this queue" in page.get(path).text
+        assert "No worker reports to this queue" in page.get(path).text
     worker = rqfast.Worker(url, name="shipping")
     seen: list[str] = []
 

@@ -32,7 +32,7 @@ def stats(url: Url = None, queue: Queue = None, json: Json = False) -> None:
         "waiting": f"{waiting:,} behind another message, or paused" if waiting else "0",
         "paused": "the whole queue" if found.queue_paused else count(found.paused, "group"),
         "dead": count(found.dead, "dead letter"),
-        "workers": f"{found.workers:,}" if found.workers else "no worker serves this queue",
+        "workers": f"{found.workers:,}" if found.workers else "0, not counting programs that call claim themselves",
         "history": "off" if found.history_seconds is None else f"kept for {age(found.history_seconds)}",
     }
     if pauses:

@@ -43,9 +43,11 @@ def workers(url: Url = None, queue: Queue = None, json: Json = False) -> None:
         found = transport.workers()
         unserved = Unserved() if json else OperatorApi(transport).unserved()
         pauses = [] if json else describe_pauses(transport)
-    print_list(json, found, asdict, COLUMNS, empty="No worker serves this queue.", limit=len(found) + 1)
+    empty = "No worker reports to this queue. Programs that call claim themselves are not listed."
+    print_list(json, found, asdict, COLUMNS, empty=empty, limit=len(found) + 1)
     if unserved.count:
         names = ", ".join(map(repr, unserved.examples)) + (", …" if unserved.count > len(unserved.examples) else "")
         print_text(f"No live subscription matches {count(unserved.count, f'{unserved.state} group')}: {names}")
+        print_text("Programs that call claim themselves are not listed, and may serve such groups.")
     for line in pauses:
         print_text(line)

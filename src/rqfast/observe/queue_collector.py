@@ -196,7 +196,7 @@ def _families(readings: Sequence[tuple[str, TimedStats | None]]) -> list[Metric]
         "paused": gauge("rqfast_paused_groups", "Paused groups."),
         "queue_paused": gauge("rqfast_queue_paused", "Whether the whole queue is paused."),
         "dead": gauge("rqfast_dead_letters", "Dead letters."),
-        "workers": gauge("rqfast_workers", "Processes that run a worker."),
+        "workers": gauge("rqfast_workers", "Processes that run a Worker, without those that call claim themselves."),
         "oldest_ready_age": gauge(
             "rqfast_oldest_ready_age_seconds", "How long the oldest ready message has waited. 0 if none is ready."
         ),

@@ -16,6 +16,7 @@ from ..observe.metrics import count_by_state
 from ..transport.operating.backlogs import SubscriptionStats, count_backlogs
 from ..transport.operating.error_kinds import ErrorKind, group_by_error
 from ..transport.operating.operator_api import MAX_EXAMPLES, OperatorApi, Unserved
+from ..transport.operating.stalls import StallWatch
 from ..transport.operating.subscriptions import KnownSubscription, read_subscriptions
 from ..transport.sync import Transport
 from .causes import GroupList, explain, find_blockers
@@ -56,6 +57,7 @@ class Overview:
         tiles: The number of messages in each state. They add up to all messages.
         unserved: The ready groups that no live subscription matches.
         blockers: The groups that block the most messages.
+        is_stalled: Whether a ready message waits, without a worker or any sign of work.
     """
 
     stats: Stats
@@ -67,6 +69,7 @@ class Overview:
     workers: Sequence[WorkerInfo]
     blockers: GroupList
     subscriptions: Sequence[SubscriptionStats]
+    is_stalled: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +121,7 @@ class QueueData:
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self._points: tuple[Point, ...] = ()
+        self._stalls = StallWatch()
         self._error_kinds = lru_cache(maxsize=2)(self._count_errors)
         # The search for a rare error reads all dead letters, so it is only repeated after a change.
         self._page_of_ids = lru_cache(maxsize=20)(self._find_ids)
@@ -148,6 +152,7 @@ class QueueData:
             workers=workers,
             blockers=find_blockers(self.transport, workers, unserved.examples, MAX_BLOCKERS, known),
             subscriptions=count_backlogs(self.transport, known),
+            is_stalled=self._stalls.is_stalled(stats, now),
         )
 
     def _tiles(self, stats: Stats) -> dict[str, int]:

@@ -12,6 +12,7 @@ from typing import Any
 
 from ...errors import RqfastError, Unavailable
 from ...messages import GroupInfo, Stats
+from ...transport.operating.stalls import StallWatch
 from ...transport.operating.subscriptions import read_subscriptions
 from ...transport.sync import Transport
 from ...verify.cluster import ClusterState, read_cluster
@@ -44,6 +45,7 @@ class Snapshot:
         hub: The state of the hub that RQFAST_HUB names, or "".
         history: How many messages per second were published, and how many left the queue. The newest pair is the last.
         paused_subscriptions: Their names.
+        is_stalled: Whether a ready message waits, without a worker or any sign of work.
     """
 
     every: float = 1.0
@@ -57,6 +59,7 @@ class Snapshot:
     hub: str = ""
     history: tuple[tuple[float, float], ...] = ()
     paused_subscriptions: Sequence[str] = ()
+    is_stalled: bool = False
 
     def is_old(self, now: float) -> bool:
         """Return True if an update is overdue."""
@@ -95,6 +98,7 @@ class TopPoller:
         self._is_stopped = False
         self._wake = threading.Event()
         self._started_at = -math.inf
+        self._stalls = StallWatch()
         self.data = Snapshot(every)
         self.order = "oldest"
 
@@ -154,6 +158,7 @@ class TopPoller:
             hub=hub_state(),
             history=history,
             paused_subscriptions=paused,
+            is_stalled=self._stalls.is_stalled(stats, now),
         )
 
     def _read_cluster(self) -> ClusterState:

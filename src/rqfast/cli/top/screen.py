@@ -126,7 +126,7 @@ def _error(data: Snapshot, now: float) -> str:
         return f"no answer{duration}: {escape_control_characters(data.error)}"
     if data.nodes_error:
         return f"nodes: {escape_control_characters(data.nodes_error)}"
-    causes = ["no worker serves this queue"] if data.stats is not None and not data.stats.workers else []
+    causes = ["messages are ready, but none is running and no worker reports"] if data.is_stalled else []
     if data.paused_subscriptions:
         causes.append(f"paused subscriptions: {escape_control_characters(', '.join(data.paused_subscriptions))}")
     return "; ".join(causes)
