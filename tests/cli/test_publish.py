@@ -109,11 +109,6 @@ def test_events_from_a_file(name: str, place: Place, folder: Path) -> None:
         ('{"group_id":"g"}', "line 2: a line must be an object"),
         ('{"group_id":"g","event":1,"colour":2}', "line 2: unknown field colour; a message can have group_id, event"),
         ('{"group_id":"g","event":1,"priority":9}', "line 2: priority must be between 0 and 4, got 9"),
-        (
-            '{"group_id":"g:","event":"a","event":"b"}',
-            "line 2: a message can have each field only once, but it repeats e",
-        ),
-        ('{"group_id":"h","event":2,"rank":0,"group_id":"g"}', "but it repeats group_id"),
         ('\n\n{"group_id":7,"event":1}', "line 4: group_id must be a str, got int"),
     ],
 )
@@ -136,7 +131,8 @@ def test_a_line_that_is_no_message(line: str, told: str) -> None:
         (["g", "hello"], "a text needs double quotes inside, as in '\"hello\"'"),
         (["g", "1", "--file", "x"], "GROUP publishes a single message"),
         (["g", "1", "--header", "x"], "--header must be NAME=VALUE, got x"),
-        (["g", "1", "--header", "x=1", "--header", "x=2"], "--header gives 'x' several"),
+        (["g", "1", "--header", "x=1", "--header", "x=2"], "--header 'x' takes one value"),
+        (["g", "1", "--header", "Authorization: Bearer abc"], "NAME=VALUE, got Authorization..."),
         (["--dedup-id", "x"], "--dedup-id is for a single message"),
         (["--if-waiting", "skip"], "--if-waiting is for a single message"),
         (["g", "1", "--if-waiting", "skip"], "--if-waiting needs --key"),

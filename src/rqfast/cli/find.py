@@ -49,7 +49,7 @@ def find(
         is_off = not messages and transport.stats().history_seconds is None
     wanted = f"the id {seq}" if key is None else f"the key {escape_control_characters(key)}"
     reason = "or handled. The history is off." if is_off else "or handled before the history begins."
-    empty = f"No message has {wanted}. It was never published, {reason}"
+    empty = f"No message has {wanted}. It was never published, or it was deleted, expired {reason}"
     more = ("state", "worker_id", "reason", "claimed_at", "done_at", "limited_by", "sleeping", "traceback", "moved_to")
     print_messages(json, payload, messages, COLUMNS, more=more, empty=empty, limit=limit)
     if not messages:

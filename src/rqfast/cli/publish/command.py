@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
@@ -317,7 +318,7 @@ def _headers(options: list[str] | None) -> dict[str, Header] | None:
     for option in options or ():
         name, equals, value = option.partition("=")
         if not equals or not name:
-            raise InvalidUsage(f"--header must be NAME=VALUE, got {option}")
-        if headers.setdefault(name, value) != value:
-            raise InvalidUsage(f"a header can have only one value, but --header gives {name!r} several")
+            start = re.sub(r"[^\w-].*", "...", option, flags=re.DOTALL)  # The rest can be a secret.
+            raise InvalidUsage(f"--header must be NAME=VALUE, got {start}")
+        headers[name] = value
     return headers or None

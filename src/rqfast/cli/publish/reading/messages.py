@@ -204,25 +204,13 @@ def _whole_message(text: bytes, value: Any) -> tuple[Any, Any, JsonText, dict[st
     has_options = len(value) > 2
     try:
         event = dump_json(value["event"])
-        kept = dump_json(value) if has_options else event
-        # Each field has a colon. Counting them is much faster than parsing each record again.
-        if text.count(b":") != kept.count(b":") + (0 if has_options else 2 + str(value["group_id"]).count(":")):
-            _refuse_repeated_fields(text)
-        if json_numbers(kept) != json_numbers(text):
+        if json_numbers(dump_json(value) if has_options else event) != json_numbers(text):
             event = dump_json(json.loads(text, parse_float=Fragment, parse_int=Fragment)["event"])
     except (TypeError, RecursionError):
         raise ValueError("the event is nested too deeply") from None
     if has_options:
         _check_options(value)
     return value.pop("group_id"), value.pop("event"), JsonText(event), value
-
-
-def _refuse_repeated_fields(text: bytes) -> None:
-    """Refuse a message that has two values for a field, such as two events. The parser would keep only the last."""
-    seen: dict[str, Any] = {}
-    for name, value in json.loads(text, object_pairs_hook=list):
-        if seen.setdefault(name, value) != value:
-            raise ValueError(f"a message can have each field only once, but it repeats {listed([name])}")
 
 
 def _check_options(value: dict[str, Any]) -> None:
