@@ -258,7 +258,7 @@ def _by_arguments(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[A
             return type_(**fields)
         except Exception as error:
             if type(error) is TypeError and not required <= value.keys():
-                raise Refusal(error, _missing(required, value, type_)) from None
+                raise Refusal(error, type_, value, _missing(required, value, type_)) from None
             raise refusal(error, type_, value)  # noqa: B904 - it can be the same error
 
     return make

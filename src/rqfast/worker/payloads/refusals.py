@@ -37,11 +37,7 @@ def refusal(error: Exception, type_: Any, value: Any) -> Exception:
     """Return what to raise if a class has refused a decoded JSON value."""
     if isinstance(error, PayloadError | MemoryError | RecursionError) or isinstance(error.__cause__, MemoryError):
         return error
-    if is_kind(type(error), "pydantic_core", "ValidationError"):
-        return _PydanticRefusal(error, type_, value)
-    if is_kind(type(error), "msgspec", "DecodeError"):
-        return _MsgspecRefusal(error, _msgspec_text(error, value))
-    return Refusal(error, f"{_own_text(error, _Words(value))} (in {_raised_in(error, type_)})".lstrip())
+    return Refusal(error, type_, value)
 
 
 def parsed(raw: Any) -> Any:
@@ -52,14 +48,29 @@ def parsed(raw: Any) -> Any:
 
 
 class Refusal(PayloadError):
-    """An exception of other code, and the text that replaces its message."""
+    """The exception with which a class has refused a value.
 
-    def __init__(self, error: Exception, text: str) -> None:
+    Its text is made only when it is reported, because a union discards most refusals.
+
+    Args:
+        text: Replaces the exception's own message.
+    """
+
+    def __init__(self, error: Exception, type_: Any, value: Any, text: str = "") -> None:
         super().__init__(text)
-        self._error = error
+        self._error, self._type, self._value = error, type_, value
 
     def reported(self) -> Exception:
-        error, text = self._error, self.describe()
+        error = self._error
+        if is_kind(type(error), "pydantic_core", "ValidationError"):
+            return self._for_pydantic(error)
+        if is_kind(type(error), "msgspec", "DecodeError"):
+            self.text = _msgspec_text(error, self._value)
+            if not isinstance(error, ValueError):  # That is so in older versions.
+                return super().reported()
+        elif not self.text:
+            self.text = f"{_own_text(error, _Words(self._value))} (in {_raised_in(error, self._type)})".lstrip()
+        text = self.describe()
         with suppress(AttributeError):  # It can be a frozen dataclass.
             error.args, error.__cause__, error.__context__ = (text,), None, None
             vars(error).pop("__notes__", None)
@@ -68,30 +79,18 @@ class Refusal(PayloadError):
         # Its class makes the message from other attributes.
         return ValueError(f"{type(error).__qualname__}: {text}").with_traceback(error.__traceback__)
 
-
-class _MsgspecRefusal(Refusal):
-    def reported(self) -> Exception:
-        # In older versions, its errors are no ValueError.
-        return super().reported() if isinstance(self._error, ValueError) else ValueError(self.describe())
-
-
-class _PydanticRefusal(PayloadError):
-    def __init__(self, error: Any, type_: Any, value: Any) -> None:
-        super().__init__("")
-        self._error, self._type, self._value = error, type_, value
-
-    def reported(self) -> Exception:
+    def _for_pydantic(self, error: Any) -> Exception:
         core, payload = sys.modules["pydantic_core"], _Words(self._value)
         own_kinds, names = typing.get_args(core.core_schema.ErrorType), _schema_names(class_of(self._type))
         path = [HIDDEN if step is None else step for step in self.path]
         lines = []
-        for one in self._error.errors():
+        for one in error.errors():
             steps = [step if _is_declared(step, names) else HIDDEN for step in one["loc"]]
             if one["type"] in ("extra_forbidden", "unexpected_keyword_argument") and steps:
                 steps[-1] = _unknown_field(str(one["loc"][-1]))
             message = core.PydanticCustomError(one["type"], _pydantic_text(one, payload, own_kinds))
             lines.append({"type": message, "loc": (*path, *steps), "input": None})
-        made: Exception = core.ValidationError.from_exception_data(self._error.title, lines, hide_input=True)
+        made: Exception = core.ValidationError.from_exception_data(error.title, lines, hide_input=True)
         return made
 
 
