@@ -330,6 +330,9 @@ def test_a_smaller_class_gets_only_what_was_meant_for_it():
         assert delivered({"id": 1} | more, Deleted | Moved) == [Deleted(1)]
     fallback = make_dataclass("Other", [("kind", str)])
     assert delivered({"kind": "created", "lines": 7}, Created | fallback) == [fallback("created")]
+    event = {"id": 1, "day": "never"}
+    for keeps_all in (pydantic.create_model("Open", __config__={"extra": "allow"}), pydantic.RootModel[dict]):
+        assert [one.model_dump() for one in delivered(event, Moved | keeps_all)] == [event]
 
 
 class TooMany(Exception):
@@ -340,9 +343,12 @@ class TooMany(Exception):
         return f"{self.count} is over the limit"
 
 
+LIMIT = 34
+
+
 def check(how, text):
     """Refuse a value in one of the ways in which a user's code does."""
-    if how == "says":
+    if how == "says" and text == SECRET:
         raise ValueError(f"the code must be known, got {text.upper()!r}")
     if how == "chains":
         try:
@@ -351,8 +357,12 @@ def check(how, text):
             error = LookupError("no such code")
             error.add_note(text)
             raise error  # noqa: B904 - the first error has the value
+    if how == "joins":
+        raise ValueError(f"{text.replace(' ', '')} and user_{text[:5]} have over {LIMIT} letters")
+    if how == "nests":
+        Cash(type="cash", number=text)
     if how == "counts":
-        raise TooMany(NUMBER)
+        raise TooMany(int(text))
     return {"fine": text}[how if how == "fine" else text]
 
 
@@ -446,7 +456,8 @@ WRONG_STARTS = [
 WRONG_COUPONS = [
     ([{"how": "says", "code": SECRET}], "the code must be known, got '...'", "0"),
     ([{"how": "chains", "code": SECRET}], "LookupError: no such code", "(at [0])"),
-    ([{"how": "counts", "code": SECRET}], "TooMany: ... is over the limit", "(at [0])"),
+    ([{"how": "counts", "code": str(NUMBER)}], "TooMany: ... is over the limit", "(at [0])"),
+    ([{"how": "joins", "code": f"{SECRET} a b\nUlm"}], "... and user_... have over 34 letters"),
     ([{"how": "looks", "code": SECRET}], "KeyError: ", "(at [0])"),
 ]
 WRONG = {
@@ -473,6 +484,7 @@ WRONG = {
         Sequence[Coupon],
         [*WRONG_COUPONS, ([{"how": "says", "code": SECRET}], "(in Coupon.__post_init__, line")],
     ),
+    "model in a check": (CouponModel, [({"how": "nests", "code": SECRET}, "code.number\n")]),
     "own check in a union": (Sequence[Coupon | Deleted], WRONG_COUPONS),
     "own check of a struct": (Sequence[CouponStruct], WRONG_COUPONS),
     "own check of a model": (
@@ -509,6 +521,15 @@ def test_an_error_says_where_and_shows_no_value(kind, cases, tmp_path, caplog):
 
 
 def test_hooks_get_the_error_of_pydantic(tmp_path):
-    [error], _ = outcomes(tmp_path / "q.db", Card, [CARD | {"number": SECRET}])
+    [error], _ = outcomes(tmp_path / "q.db", Card, [CARD | {"number": NUMBER}])
     assert isinstance(error, pydantic.ValidationError)
-    assert [(one["type"], one["loc"]) for one in error.errors()] == [("int_parsing", ("number",))]
+    [line] = error.errors()
+    assert (line["type"], line["loc"], line["ctx"]) == ("less_than_equal", ("number",), {"le": 9})
+
+
+def test_hooks_get_an_own_error_without_a_value_as_it_is(tmp_path):
+    def refuse(self):
+        raise TooMany("this")
+
+    [error], _ = outcomes(tmp_path / "q.db", make_dataclass("Row", [], namespace={"__post_init__": refuse}), [{}])
+    assert type(error) is TooMany

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from ..._core import dump_json, load_json
-from .annotations import class_of, is_struct, required_fields
+from .annotations import class_of, is_struct, is_typed_dict, required_fields
 from .errors import WrongValue
 from .pydantic_payloads import is_pydantic
 from .shapes import Shape
@@ -17,6 +17,7 @@ class Record:
     Attributes:
         member: The position of its member. A member that is an alias can have several classes.
         tags: The JSON of the values of each field that tells it apart from the other classes.
+        drops: Whether it drops the fields that it does not know.
     """
 
     def __init__(self, member: int, shape: Shape) -> None:
@@ -24,7 +25,10 @@ class Record:
         self.member, self.shape, self.tags = member, shape, _choices(shape)
         self._aliases: dict[str, str] = {}
         self._positions: list[str] = []
+        self.drops = not is_typed_dict(kind)
         if is_pydantic(kind):
+            config = getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
+            self.drops = config.get("extra") != "allow" and not getattr(kind, "__pydantic_root_model__", False)
             fields = getattr(kind, "__pydantic_fields__", None) or getattr(kind, "model_fields", {})
             self._aliases = {one.alias: name for name, one in fields.items() if one.alias}
             self.required = {name for name, one in fields.items() if one.is_required()}

@@ -22,8 +22,11 @@ from .errors import PayloadError
 
 HIDDEN = "..."
 
-_WORD = re.compile(r"\w+|[^\x00-\x7f]")
-_HIDDEN_WORDS = re.compile(r"\0(\W{0,3}\0)*")
+# A search for a part of a word reads the whole payload. After this many different words, new ones are hidden unseen.
+MAX_SEARCHED = 500
+
+_WORD = re.compile(r"[^\W_]+|[^\x00-\x7f]")
+_HIDDEN_WORDS = re.compile(r"\0([\W_]{0,3}\0)*")
 _FIELD_NAME = re.compile(r"[^\W\d][\w-]{0,39}")
 _MSGSPEC = re.compile(r"(.*?)( - at (`key` in )?`\$[^`]*`)?", re.DOTALL)
 _MSGSPEC_VALUE = re.compile(r"(Invalid (?:enum )?value) .*|(Object contains unknown field) `(.*)`", re.DOTALL)
@@ -61,7 +64,7 @@ class Refusal(PayloadError):
         self._error, self._type, self._value = error, type_, value
 
     def reported(self) -> Exception:
-        error = self._error
+        error, own = self._error, None
         if is_kind(type(error), "pydantic_core", "ValidationError"):
             return self._for_pydantic(error)
         if is_kind(type(error), "msgspec", "DecodeError"):
@@ -69,14 +72,15 @@ class Refusal(PayloadError):
             if not isinstance(error, ValueError):  # That is so in older versions.
                 return super().reported()
         elif not self.text:
-            self.text = f"{_own_text(error, _Words(self._value))} (in {_raised_in(error, self._type)})".lstrip()
+            own = _own_text(error, _Words(self._value))
+            self.text = f"{own} (in {_raised_in(error, self._type)})".lstrip()
         text = self.describe()
         with suppress(AttributeError):  # It can be a frozen dataclass.
             error.args, error.__cause__, error.__context__ = (text,), None, None
             vars(error).pop("__notes__", None)
-            if _message(error) in (text, repr(text)):
+            if _message(error) in (text, repr(text), own) and not isinstance(error, BaseExceptionGroup):
                 return error
-        # Its class makes the message from other attributes.
+        # Its class makes the message from other attributes, and that has a value.
         return ValueError(f"{type(error).__qualname__}: {text}").with_traceback(error.__traceback__)
 
     def _for_pydantic(self, error: Any) -> Exception:
@@ -88,7 +92,9 @@ class Refusal(PayloadError):
             steps = [step if _is_declared(step, names) else HIDDEN for step in one["loc"]]
             if one["type"] in ("extra_forbidden", "unexpected_keyword_argument") and steps:
                 steps[-1] = _unknown_field(str(one["loc"][-1]))
-            message = core.PydanticCustomError(one["type"], _pydantic_text(one, payload, own_kinds))
+            rule = one.get("ctx", {}) if one["type"] in own_kinds else {}
+            rule = {name: part for name, part in rule.items() if name not in _FROM_INPUT}
+            message = core.PydanticCustomError(one["type"], _pydantic_text(one, payload, own_kinds), rule or None)
             lines.append({"type": message, "loc": (*path, *steps), "input": None})
         made: Exception = core.ValidationError.from_exception_data(error.title, lines, hide_input=True)
         return made
@@ -98,19 +104,28 @@ class _Words:
     """The words of a value."""
 
     def __init__(self, value: Any) -> None:
-        self._text = str(value).casefold()
-        self._known = dict.fromkeys(_WORD.findall(self._text), True)
+        text = str(value).casefold()
+        # `str` writes a line break as a backslash and a letter, which would join the next word.
+        words = _WORD.findall(text + " " + re.sub(r"\\[nrt]", " ", text))
+        self._words, self._letters = set(words), "".join(words)
+        self._searched: dict[str, bool] = {}
+
+    def includes(self, constant: str | float) -> bool:
+        """Return whether all words of a constant are among these."""
+        return self._words.issuperset(_WORD.findall(str(constant).casefold()))
 
     def hide_in(self, text: str, kept: Collection[str] = ()) -> str:
-        """Hide numbers and these words, also if a check has changed their case or cut them."""
+        """Hide numbers and these words, also if a check has changed their case, or has cut or joined them."""
         text = _WORD.sub(lambda word: word[0] if word[0] in kept or not self._has(word[0]) else "\0", text[:MAX_LENGTH])
         return _HIDDEN_WORDS.sub(HIDDEN, text)
 
     def _has(self, word: str) -> bool:
         word = word.casefold()
-        if word not in self._known:
-            self._known[word] = word[0].isdigit() or (len(word) > 3 and word in self._text)
-        return self._known[word]
+        if word[0].isdigit() or word in self._words:
+            return True
+        if len(word) > 3 and word not in self._searched and len(self._searched) < MAX_SEARCHED:
+            self._searched[word] = word in self._letters
+        return len(word) > 3 and self._searched.get(word, True)
 
 
 def _pydantic_text(line: dict[str, Any], payload: _Words, own_kinds: tuple[str, ...]) -> str:
@@ -136,6 +151,12 @@ def _schema_names(kind: type) -> frozenset[str]:
         elif isinstance(part, dict | list | tuple) and id(part) not in seen:
             seen.add(id(part))
             pending += [*part, *part.values()] if isinstance(part, dict) else part
+    # A validator can use any other model.
+    models = [sys.modules["pydantic.main"].BaseModel] if "pydantic.main" in sys.modules else []
+    for model in models:
+        models += model.__subclasses__()
+        fields = getattr(model, "__pydantic_fields__", {})
+        names.update(fields, (one.alias or "" for one in fields.values()))
     return frozenset(names)
 
 
@@ -160,26 +181,29 @@ def _msgspec_text(error: Exception, value: Any) -> str:
 
 def _own_text(error: BaseException, payload: _Words) -> str:
     """Return the message of a user's check. The words that are written in its code stay."""
-    codes = [frame.f_code for frame, _ in _user_frames(error)]
-    written = [one for code in codes for one in (*code.co_consts, *code.co_names) if type(one) is str]
-    return payload.hide_in(_message(error), _WORD.findall(" ".join(written)))
+    written: list[str] = []
+    for frame, _ in _user_frames(error):
+        code = frame.f_code
+        constants = [*code.co_consts, *(frame.f_globals.get(name) for name in code.co_names if name.isupper())]
+        # A check may compare a value with a constant, and then show the value.
+        constants = [one for one in constants if type(one) in (str, int, float) and not payload.includes(one)]
+        written += [*(name for name in code.co_names if not name.isupper()), *map(str, constants)]
+    return payload.hide_in(_message(error), set(_WORD.findall(" ".join(written))))
 
 
 def _raised_in(error: Exception, type_: Any) -> str:
-    for frame, line in _user_frames(error)[:1]:
-        return f"{frame.f_code.co_qualname.rpartition('<locals>.')[2]}, line {line}"
-    return class_of(type_).__name__
+    kind = class_of(type_)
+    for frame, line in _user_frames(error):
+        code = frame.f_code
+        # Libraries generate `__init__`, so its lines say nothing.
+        if frame.f_globals.get("__name__") == kind.__module__ and code.co_name != "__init__":
+            return f"{code.co_qualname.rpartition('<locals>.')[2]}, line {line}"
+    return kind.__name__
 
 
 def _user_frames(error: BaseException) -> list[tuple[Any, int]]:
-    others = (WORKER_PACKAGE, "pydantic.")
-    return [
-        (frame, line)
-        for frame, line in traceback.walk_tb(error.__traceback__)
-        # A dataclass's `__init__` has no file.
-        if not str(frame.f_globals.get("__name__")).startswith(others)
-        and "__create_fn__" not in frame.f_code.co_qualname
-    ]
+    others, frames = (WORKER_PACKAGE, "pydantic."), traceback.walk_tb(error.__traceback__)
+    return [(frame, line) for frame, line in frames if not str(frame.f_globals.get("__name__")).startswith(others)]
 
 
 def _message(error: BaseException) -> str:

@@ -7,7 +7,6 @@ from typing import Any
 
 from ..._core import dump_json, load_json
 from ...errors import ConfigError
-from .annotations import is_typed_dict
 from .errors import Converter, PayloadError, WrongValue
 from .members import Record, larger_record, meant_record, records_in
 from .shapes import Shape, describe_type, shape_of
@@ -45,12 +44,7 @@ class _Union:
     def __init__(self, name: str, shapes: list[Shape], converters: list[Converter]) -> None:
         self._name, self._shapes, self._converters = name, shapes, converters
         self._records = records_in(shapes)
-        # These members drop the fields that they do not know.
-        self._dropping = {
-            one.member: one
-            for one in self._records
-            if one.shape is shapes[one.member] and not is_typed_dict(one.shape.hint)
-        }
+        self._dropping = {one.member: one for one in self._records if one.drops and one.shape is shapes[one.member]}
 
     def choose(self, value: Any) -> Any:
         found: dict[int, Any] = {}
