@@ -9,7 +9,7 @@ import pytest
 import rqfast
 from tests.support.command import call, commands, rqfast_command
 
-# Each option with a value belongs to one of these. See src/rqfast/cli/repeats.py.
+# Each option with a value belongs to one of these. See src/rqfast/cli/common/repeats.py.
 ONE_VALUE = """
     --dedup-field --dedup-id --faults --file --group --group-field --group-prefix --id --key --key-field --like --prefix
     --queue --reject --release-leases-of --report --resume --since --state --subscription --table --until

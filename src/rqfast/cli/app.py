@@ -19,8 +19,8 @@ from .common.console import print_error, printable
 from .common.direction import for_people
 from .common.encoding import use_utf8
 from .common.exit_codes import INTERRUPTED, OK, PIPE_CLOSED, USAGE, InvalidUsage, code_of, epilog
+from .common.repeats import Command
 from .common.text import describe_error
-from .repeats import Command
 
 # Click's class for a usage error. The module that has it depends on the version of typer.
 UsageError: type[Any] = typer.BadParameter.__mro__[1]

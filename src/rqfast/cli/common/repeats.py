@@ -7,7 +7,7 @@ from typing import Any
 
 from typer.core import TyperCommand
 
-from .common.exit_codes import InvalidUsage
+from .exit_codes import InvalidUsage
 
 # These options name what a command reads or acts on, so they take one value. The others are settings, whose last value
 # wins so that it can override an alias. That includes --skip, --after and --before, because commands tell the user to
