@@ -132,7 +132,7 @@ def test_a_line_that_is_no_message(line: str, told: str) -> None:
         (["g", "1", "--file", "x"], "GROUP publishes a single message"),
         (["g", "1", "--header", "x"], "--header must be NAME=VALUE, got x"),
         (["g", "1", "--header", "x=1", "--header", "x=2"], "--header 'x' takes one value"),
-        (["g", "1", "--header", "Authorization: Bearer abc"], "NAME=VALUE, got Authorization..."),
+        (["g", "1", "--header", "Authorization: Bearer abc"], "NAME=VALUE, got Authorization (the rest is hidden)\n"),
         (["--dedup-id", "x"], "--dedup-id is for a single message"),
         (["--if-waiting", "skip"], "--if-waiting is for a single message"),
         (["g", "1", "--if-waiting", "skip"], "--if-waiting needs --key"),

@@ -318,7 +318,7 @@ def _headers(options: list[str] | None) -> dict[str, Header] | None:
     for option in options or ():
         name, equals, value = option.partition("=")
         if not equals or not name:
-            start = re.sub(r"[^\w-].*", "...", option, flags=re.DOTALL)  # The rest can be a secret.
+            start = re.sub(r"[^\w-].*", " (the rest is hidden)", option, flags=re.DOTALL)  # The rest can be a secret.
             raise InvalidUsage(f"--header must be NAME=VALUE, got {start}")
         headers[name] = value
     return headers or None
