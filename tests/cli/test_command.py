@@ -104,6 +104,21 @@ def test_a_pipe_that_is_closed_is_no_fault(arguments: str, tmp_path: Path) -> No
     assert done.stdout.splitlines()[1:] == ["141"]
 
 
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform == "win32", reason="needs a POSIX shell")
+@pytest.mark.parametrize("closed", [">&-", "2>&-", ">&- 2>&-"])
+def test_the_exit_code_is_true_without_stdout_or_stderr(closed: str, tmp_path: Path) -> None:
+    def run(arguments: str) -> tuple[int, bool]:
+        command = ["bash", "-c", f"{shlex.join(COMMAND)} {arguments} {closed}"]
+        done = subprocess.run(command, env=environment(tmp_path), capture_output=True, text=True, timeout=SECONDS)
+        return done.returncode, "Traceback" in done.stderr
+
+    assert run("publish --url q.db --create g 1") == (0, False)
+    assert run("publish --url q.db --no-such-option") == (2, False)
+    with rqfast.connect("q.db") as transport:
+        assert [message.event for message in transport.peek("g")] == [1]
+
+
 def test_completion(monkeypatch: pytest.MonkeyPatch) -> None:
     for line, wanted in (("rqfast pur", "purge"), ("rqfast groups --ord", "--order"), ("rqfast dead re", "redrive")):
         for name, value in {"_RQFAST_COMPLETE": "complete_bash", "COMP_WORDS": line, "COMP_CWORD": ""}.items():

@@ -93,6 +93,7 @@ def run() -> int:
 
     An error is printed as one line on stderr. With --debug, its traceback comes first.
     """
+    _discard_closed_output()
     use_utf8()
     try:
         code = _run()
@@ -102,6 +103,13 @@ def run() -> int:
             raise
         return _pipe_closed()
     return code
+
+
+def _discard_closed_output() -> None:
+    """Treat a closed stdout or stderr like /dev/null, so that a command does not fail after its work is done."""
+    for name in ("stdout", "stderr"):
+        if getattr(sys, name) is None:
+            setattr(sys, name, open(os.devnull, "w", encoding="utf-8"))  # noqa: SIM115
 
 
 def _run() -> int:
