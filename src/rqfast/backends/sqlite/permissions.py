@@ -63,10 +63,11 @@ def _advice(refused: Sequence[str], folder: str, files: Sequence[str]) -> str:
 
 
 def _owner(status: os.stat_result) -> str:
-    if sys.platform == "win32":
-        return ""
-    user, group = _name(pwd.getpwuid, status.st_uid), _name(grp.getgrgid, status.st_gid)
-    return f" (owner {user}, group {group}, mode {stat.S_IMODE(status.st_mode):03o})"
+    text = ""
+    if sys.platform != "win32":
+        user, group = _name(pwd.getpwuid, status.st_uid), _name(grp.getgrgid, status.st_gid)
+        text = f" (owner {user}, group {group}, mode {stat.S_IMODE(status.st_mode):03o})"
+    return text
 
 
 def _name(look_up: Callable[[int], Sequence[object]], number: int) -> str:
