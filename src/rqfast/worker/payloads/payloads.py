@@ -26,15 +26,11 @@ from .annotations import (
     unwrapped,
 )
 from .containers import array_converter, convert_fields, object_converter, tuple_converter
-from .errors import (
-    Converter,
-    PayloadError,
-    WrongValue,
-)
+from .errors import Converter, PayloadError, WrongValue
 from .pydantic_payloads import is_pydantic, pydantic_decoder
 from .refusals import Refusal, parsed, refusal
 from .scalars import convert_with_digits, member_converter, scalar_converter
-from .text_values import text_converter
+from .text_values import with_text
 from .unions import union_converter
 
 Decoder: TypeAlias = Callable[[Any], Any]
@@ -98,8 +94,7 @@ def _library_decoder(type_: Any) -> Decoder | None:
 
 def _value_converter(type_: Any, seen: Seen) -> Converter | None:
     """Return the converter of a payload or a field. It also reads numbers and booleans from text."""
-    convert, parse = converter_of(type_, seen), text_converter(type_)
-    return convert or parse if convert is None or parse is None else lambda value: convert(parse(value))
+    return with_text(type_, converter_of(type_, seen))
 
 
 def _field_converters(type_: type, hints: dict[str, Any], seen: Seen) -> dict[str, Converter]:

@@ -25,7 +25,15 @@ _BOOLS = dict.fromkeys(("true", "t", "yes", "y", "1"), True) | dict.fromkeys(("f
 _EXPECTED = {int: "a whole number", float: "a number such as 1.5", bool: "true or false"}
 
 
-def text_converter(type_: Any) -> Converter | None:
+def with_text(type_: Any, convert: Converter | None) -> Converter | None:
+    """Return a function that converts such text and then calls `convert`, or None if neither is needed."""
+    parse = _text_converter(type_)
+    if parse is None or convert is None:
+        return parse or convert
+    return lambda value: convert(parse(value))
+
+
+def _text_converter(type_: Any) -> Converter | None:
     """Return a function that converts such text in decoded JSON, or None if the type has no place for it.
 
     It does not look into classes.
@@ -46,7 +54,7 @@ def _alternatives(type_: Any) -> list[Any]:
 
 def _container(type_: Any) -> Converter | None:
     origin, arguments = typing.get_origin(type_), typing.get_args(type_)
-    each = [text_converter(one) for one in arguments]
+    each = [_text_converter(one) for one in arguments]
     if not any(each):
         return None
     if origin is tuple and len(each) > 1 and arguments[1] is not ...:

@@ -10,7 +10,7 @@ from ...errors import ConfigError
 from .errors import Converter, PayloadError, WrongValue
 from .members import Record, larger_record, meant_record, records_in
 from .shapes import Shape, describe_type, shape_of
-from .text_values import text_converter
+from .text_values import with_text
 
 
 def union_converter(union: Any, members: list[tuple[Any, Converter | None]]) -> Converter:
@@ -28,14 +28,8 @@ def union_converter(union: Any, members: list[tuple[Any, Converter | None]]) -> 
                 "field with its own Literal, or pass decode= to the subscription"
             )
 
-    return _Union(describe_type(union), [shape for shape, _ in choices], [_with_text(*one) for one in members]).choose
-
-
-def _with_text(type_: Any, convert: Converter | None) -> Converter:
-    parse = text_converter(type_)
-    if parse is None or convert is None:
-        return parse or convert or (lambda value: value)
-    return lambda value: convert(parse(value))
+    converters = [with_text(type_, convert) or (lambda value: value) for type_, convert in members]
+    return _Union(describe_type(union), [shape for shape, _ in choices], converters).choose
 
 
 class _Union:
