@@ -1,10 +1,13 @@
 """Finding the cause of failures, in programs and in the terminal."""
 
+import json
+
 import pytest
 
 import rqfast
 from tests.support.cluster import wait_until
 from tests.support.command import TerminalStream, call
+from tests.support.fields import KEPT, check_fields, fields_of
 from tests.web.incident import dead_letter, running, shop
 
 
@@ -105,6 +108,17 @@ def test_exported_dead_letters_can_be_published(place, queue, tmp_path):
     copy, letter = queue.find("007")
     for name in ("group_id", "event", "priority", "rank", "headers"):
         assert getattr(copy, name) == getattr(letter, name)
+
+
+def test_an_export_and_the_json_of_a_message_have_every_field(place, queue, tmp_path):
+    queue.move_to_dead_letters(queue.publish("a", **fields_of(0)))
+    kept = {name: fields_of(0)[name] for name in KEPT}
+    [shown] = call("find", kept["key"], "--json", "--payload", *place.options).ok.json
+    assert {name: shown[name] if name != "event" else json.loads(shown["raw"]) for name in KEPT} == kept
+    (tmp_path / "dead.jsonl").write_text(call("dead", "list", "--export", *place.options).ok.out, "ascii")
+    assert call("publish", "--file", str(tmp_path / "dead.jsonl"), *place.options).ok
+    [copy] = queue.peek("a")
+    check_fields([copy], {copy.seq: kept})
 
 
 def test_an_export_warns_about_finished_steps(place, queue):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import sqlite3
 from collections.abc import Sequence
+from contextlib import closing
 from typing import Any
 
 import orjson
@@ -65,6 +66,15 @@ class Queue:
         self.now = 1000.0
         for text, *parameters in migrations.upgrade_statements(STATEMENTS, None, beside_old=False):
             self.db.execute(str(text), parameters)
+        self._open_lanes()
+
+    def load(self, path) -> None:
+        """Replace the content with that of a file."""
+        with closing(sqlite3.connect(path)) as file:
+            file.backup(self.db)
+        self._open_lanes()
+
+    def _open_lanes(self) -> None:
         names = orjson.dumps([client.name for client in self.clients]).decode()
         self.db.execute(STATEMENTS.queue["lane_open"], (names, 0.0))
 

@@ -6,8 +6,10 @@ import random
 import sqlite3
 from collections.abc import Iterator
 
+import orjson
 import pytest
 
+import rqfast
 from rqfast._core import (
     ACK,
     DEAD,
@@ -18,10 +20,14 @@ from rqfast._core import (
     Request,
     Settlement,
     Transaction,
+    decode_reply_of_hub,
+    encode_reply,
     make_publish,
     merge,
 )
 from rqfast.errors import MalformedReply
+from tests.support.fields import check_leases, publish_all
+from tests.support.views import Clock
 from tests.unit.merging import CLIENTS, TEXTS, Queue, add_publish, resolve, results
 
 
@@ -90,6 +96,23 @@ def test_each_claim_gets_one_message_before_another_gets_two(queue: Queue) -> No
         client.add(Claim("w", 30.0, 0, 3, True))
     replies = queue.run(merge(TEXTS, [client.take()[1] for client in queue.clients[:3]]))
     assert [len(reply.claimed[0]) for reply in replies] == [2, 1, 1]
+
+
+@pytest.mark.parametrize("run", [False, True])
+@pytest.mark.parametrize("further", [[], ["a field of a later version"]])
+def test_merged_claims_return_every_field(queue: Queue, tmp_path, run, further) -> None:
+    clock = Clock(queue.now)
+    with rqfast.connect(tmp_path / "queue.db", clock=clock) as transport:
+        expected = publish_all(transport, clock, "abc")
+    queue.load(tmp_path / "queue.db")
+    queue.now = clock.now
+    clients = queue.clients[:3]
+    claims = [client.add(Claim("w", 30.0, 0, 1, True, run)) for client in clients]
+    batches, requests = zip(*(client.take() for client in clients), strict=True)
+    for batch, reply in zip(batches, queue.run(merge(TEXTS, list(requests))), strict=True):
+        *fields, [[row]] = orjson.loads(encode_reply("lane", 1, reply))[2:]
+        batch.resolve(decode_reply_of_hub([*fields, [[row + further]]]), clock.now, orjson.loads, clock)
+    check_leases([lease for claim in claims for lease in claim.future.result()], expected, clock)
 
 
 @pytest.mark.parametrize("numbers", [(1, 3), (2, 1), (1, 0)])

@@ -5,12 +5,14 @@ cdef enum:
 
 
 cdef list _json_list(object text, Py_ssize_t length, str what):
+    # Return the first `length` fields. A view of a later version may have more, and refusing them would cost a second request.
     try:
         found = load_reply(text)
     except (ValueError, TypeError) as error:
         raise MalformedReply(f"{what}: {error}") from None
-    if type(found) is not list or len(<list>found) != length:
+    if type(found) is not list or len(<list>found) < length:
         raise MalformedReply(f"{what} is not what it should be")
+    del (<list>found)[length:]
     return found
 
 
