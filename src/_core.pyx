@@ -51,6 +51,7 @@ include "core/json/compression.pxi"
 
 # Calls: an operation for each call, with its checked arguments and its times.
 include "core/calls/lease.pxi"
+include "core/calls/claim_options.pxi"
 include "core/calls/operations.pxi"
 include "core/calls/free_list.pxi"
 include "core/calls/transaction.pxi"

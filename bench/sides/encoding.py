@@ -61,7 +61,7 @@ class CoreClient:
         return stream.seqs.to_array()
 
     def claim(self, count: int, send: Send) -> list[Any]:
-        call = _core.Claim(HOLDER, VISIBILITY, 0, count, True)
+        call = _core.Claim(HOLDER, VISIBILITY, _core.ClaimOptions(), count, True)
         call.future = leases = _core.ResultSlot()
         call.is_workers = True
         self._batcher.add(call)

@@ -2,6 +2,7 @@ from array import array
 from asyncio import AbstractEventLoop, Future
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from datetime import tzinfo
 from types import GenericAlias
 from typing import Any, ClassVar, Final, Generic, final
@@ -73,7 +74,7 @@ def make_publish(
     per_group: bool = False,
 ) -> Publish: ...
 def make_simple_claim(
-    worker_id: Any, visibility: Any, min_priority: Any, limit: Any, wants_list: bool
+    worker_id: Any, visibility: Any, options: ClaimOptions, limit: Any, wants_list: bool
 ) -> Claim | None: ...
 def make_simple_publish(
     group_id: Any,
@@ -231,7 +232,7 @@ class Submitter:
     ) -> CallFuture[int] | None: ...
     def ack(self, lease: Any) -> CallFuture[None] | None: ...
     def claim(
-        self, worker_id: Any, visibility: Any, min_priority: Any, wait: Any, lease: Any
+        self, worker_id: Any, visibility: Any, options: ClaimOptions, wait: Any, lease: Any
     ) -> ClaimFuture | None: ...
 
 @final
@@ -293,6 +294,7 @@ def encode_program(program: list[Any]) -> bytes: ...
 def decode_reply(body: bytes) -> tuple[list[dict[str, Any]], str | None]: ...
 def slot_errors(results: list[dict[str, Any]]) -> list[tuple[int, str]]: ...
 def result_rows(results: list[dict[str, Any]]) -> list[list[Any] | None]: ...
+def hub_takes_claims(batch: Batch, knows_ahead: bool) -> bool: ...
 def encode_request(request: Request) -> bytes: ...
 def decode_request(fields: list[Any]) -> Request: ...
 def encode_reply(lane: str, number: int, reply: Reply | None, in_doubt: bool = False) -> bytes: ...
@@ -444,21 +446,32 @@ class Settlement(Operation):
     def lost(self) -> Exception: ...
 
 @final
+@dataclass(frozen=True)
+class ClaimOptions:
+    min_priority: int = 0
+    groups: tuple[str, str] | None = None
+    run: bool = False
+    is_ahead: bool = False
+    @property
+    def selection(self) -> ClaimOptions: ...
+    @property
+    def takes_any_group(self) -> bool: ...
+    @property
+    def is_plain(self) -> bool: ...
+
+@final
 class Claim(Operation):
     worker: str
     visibility: float
-    min_priority: int
+    options: ClaimOptions
     limit: int
     wants_list: bool
-    run: bool
     runs: int
     depth: int
-    group_filter: tuple[str, str] | None
     has_polled: bool
     is_ended: bool
     may_overtake: bool
     is_workers: bool
-    is_ahead: bool
     ahead_of: int
     applied: bool
     ack: Settlement | None
@@ -466,11 +479,9 @@ class Claim(Operation):
         self,
         worker: str,
         visibility: float,
-        min_priority: int,
+        options: ClaimOptions,
         limit: int,
         wants_list: bool,
-        run: bool = False,
-        group_filter: tuple[str, str] | None = None,
         runs: int = 0,
         depth: int = 0,
     ) -> None: ...
@@ -597,8 +608,6 @@ class Batch:
     exclusive: bool
     acks_count: int
     has_run_acks: bool
-    claims_ahead: bool
-    claims_many_runs: bool
     settles_runs: bool
     is_waited_for: bool
     has_callers: bool

@@ -91,7 +91,7 @@ def test_acks_are_written_as_orjson_writes_them(seed: int, as_json: bool) -> Non
 
 def read(row: list[Any]) -> list[Any] | None:
     """Return the fields of the lease that a claim makes of a row, or None if the core refuses it."""
-    call = _core.Claim("w", VISIBILITY, 0, 1, False)
+    call = _core.Claim("w", VISIBILITY, _core.ClaimOptions(), 1, False)
     call.future = _core.ResultSlot()
     batch, program = request_of([call])
     slots: list[Any] = [[row] if name == "claim_heads" else [] for name in program.names]

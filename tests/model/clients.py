@@ -186,4 +186,4 @@ class Request:
 
 def block_of(claim: Claim) -> tuple[float, int, int, tuple[str, str] | None]:
     """Return what the claims of one block share. Each run has its own block."""
-    return claim.visibility, claim.min_priority, id(claim) if claim.run else 0, claim.group_filter
+    return claim.visibility, claim.options.min_priority, id(claim) if claim.options.run else 0, claim.options.groups

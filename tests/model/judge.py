@@ -275,7 +275,7 @@ class Judge(Tables):
     def _compare_runs(self, claim: Claim, rows: list[Row], token: str) -> None:
         """Check that each run is the beginning of its group, in order, and has its share of the limit."""
         got = list(dict.fromkeys(row[1] for row in rows))
-        self._check_choice(got, self._claimable(claim.min_priority, claim.group_filter), claim.runs or 1)
+        self._check_choice(got, self._claimable(claim.options.min_priority, claim.options.groups), claim.runs or 1)
         taken: list[Message] = []
         for group in got:
             head = f"{self.oracle.of(group)[0].seq}+" if claim.runs else ""
@@ -378,7 +378,7 @@ class Judge(Tables):
                     unasked += got
                 else:
                     # Put the first message of a run last, so that it is settled first.
-                    self.hand += reversed(got) if claim.run else got
+                    self.hand += reversed(got) if claim.options.run else got
                 if not claim.future.done():
                     claim.resolve(claim.empty())
             given_back = [lease.seq for lease in outcome.to_unclaim if lease.seq in left]
@@ -453,6 +453,6 @@ def _story(request: Request, answers: list[Answer], reads: list[list[Row]]) -> s
     told += [f"publish {call.future.value} to {call.group!r}" for call in request.news]
     for block, rows in zip(request.blocks, reads, strict=True):
         got = ", ".join(f"{row[0]} of {row[1]!r}" for row in rows) or "nothing"
-        what = "run" if block[0].run else "claim"
-        told.append(f"{what} for {block[0].visibility:g} s, min_priority {block[0].min_priority}: {got}")
+        what = "run" if block[0].options.run else "claim"
+        told.append(f"{what} for {block[0].visibility:g} s, min_priority {block[0].options.min_priority}: {got}")
     return "; ".join(told)

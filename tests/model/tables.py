@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable
 from math import inf
 
+from rqfast._core import ClaimOptions
 from rqfast.arguments.group_filter import GroupFilter
 from rqfast.sql import Statements
 
@@ -51,7 +52,7 @@ class Tables:
     def look(self, min_priority: int, ahead: float = 0.0, only: Only = EVERY) -> None:
         """Check that a poll finds what a claim would get at that time, and that its next time is not too late."""
         at = self.oracle.time + ahead
-        name, text, parameters = self.statements.look(min_priority, only_of(only))
+        name, text, parameters = self.statements.look(ClaimOptions(min_priority, only_of(only)))
         row = self.store.read(text, at, *parameters)[0]
         may = [group for group in self.oracle.claimable(min_priority, at) if only.includes(group)]
         self._check_look(f"{name} {only}", row, may, self._held_back(self.hints(), only, at), at)

@@ -12,7 +12,7 @@ import pytest
 
 import rqfast
 from rqfast import Lease, LeaseLost
-from rqfast._core import Batcher, Claim, ResultSlot
+from rqfast._core import Batcher, Claim, ClaimOptions, ResultSlot
 from rqfast.sql.loader import FILES
 from tests.support.selection import RUN_ALL
 from tests.support.views import Clock
@@ -132,7 +132,7 @@ class History:
     def claim_runs(self) -> None:
         """Claim the runs of several groups, as a worker does."""
         inside: Any = self.queue
-        claim = Claim("w", 30.0, 0, 9, True, True, runs=3, depth=3)
+        claim = Claim("w", 30.0, ClaimOptions(run=True), 9, True, runs=3, depth=3)
         claim.future = ResultSlot()
         batcher = Batcher(100, 10_000)
         batcher.add(claim)

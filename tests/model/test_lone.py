@@ -16,6 +16,7 @@ from rqfast._core import (
     UNUSUAL,
     Batcher,
     Claim,
+    ClaimOptions,
     ResultSlot,
     Settlement,
     StatementTexts,
@@ -91,7 +92,9 @@ class Client:
         return claim.future.result()
 
     def prepare(self, name, now):
-        call = Claim("w", 10.0, 0, 1, False) if name in CLAIMS else Settlement(self.lease, *SETTLEMENTS[name])
+        call = (
+            Claim("w", 10.0, ClaimOptions(), 1, False) if name in CLAIMS else Settlement(self.lease, *SETTLEMENTS[name])
+        )
         if name == "ack and claim":
             Settlement(self.lease, ACK).attach_claim(call)
         call.future = ResultSlot()

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 import rqfast
-from rqfast._core import ACK, Batcher, Claim, ResultSlot, Settlement, StatementTexts, merge
+from rqfast._core import ACK, Batcher, Claim, ClaimOptions, ResultSlot, Settlement, StatementTexts, merge
 from rqfast.sql import Statements
 from rqfast.sql.objects import required
 
@@ -71,7 +71,7 @@ def held(tmp_path_factory):
 def batch_of(name, lease):
     call = ack = Settlement(lease, ACK)
     if "claim" in name:
-        call = Claim("w", 10.0, 0, 2 if "two" in name else 1, True)
+        call = Claim("w", 10.0, ClaimOptions(), 2 if "two" in name else 1, True)
         if "ack" in name:
             ack.attach_claim(call)
     call.future = ResultSlot()

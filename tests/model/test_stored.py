@@ -11,7 +11,17 @@ import orjson
 import pytest
 
 import rqfast
-from rqfast._core import ACK, Batcher, Claim, ResultSlot, Settlement, StatementTexts, merge, shortest_program
+from rqfast._core import (
+    ACK,
+    Batcher,
+    Claim,
+    ClaimOptions,
+    ResultSlot,
+    Settlement,
+    StatementTexts,
+    merge,
+    shortest_program,
+)
 from rqfast.sql import Statements
 from rqfast.sql.objects import required
 from rqfast.testing import Clock
@@ -70,7 +80,10 @@ class Twins:
             if self.leases and choose.random() < 0.6:
                 call = Settlement(self.leases.pop(choose.randrange(len(self.leases))), ACK)
             if call is None or choose.random() < 0.6:
-                ack, call = call, Claim("w", choose.choice((1.1, 8.0)), 0, 1, True, group_filter=choose.choice(FILTERS))
+                ack, call = (
+                    call,
+                    Claim("w", choose.choice((1.1, 8.0)), ClaimOptions(0, choose.choice(FILTERS)), 1, True),
+                )
                 if ack is not None:
                     ack.attach_claim(call)
             self.compare(call)

@@ -23,6 +23,7 @@ from rqfast._core import (
     AdminOperation,
     Batch,
     Claim,
+    ClaimOptions,
     Lease,
     LoneProgram,
     Operation,
@@ -475,17 +476,8 @@ class World(Judge):
     def _claim(self, plan: Take) -> Claim:
         wants_list = plan.limit > 1 or plan.run
         only = only_of(plan.only)
-        claim = Claim(
-            plan.worker,
-            plan.visibility,
-            plan.min_priority,
-            plan.limit,
-            wants_list,
-            plan.run,
-            only,
-            plan.runs,
-            plan.depth,
-        )
+        options = ClaimOptions(plan.min_priority, only, plan.run)
+        claim = Claim(plan.worker, plan.visibility, options, plan.limit, wants_list, plan.runs, plan.depth)
         lease = None if plan.ack is None else self._pick(plan.ack, keep=False)
         if lease is not None:
             settle = Settlement(lease, ACK)

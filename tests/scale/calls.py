@@ -18,6 +18,7 @@ from rqfast._core import (
     Batch,
     Batcher,
     Claim,
+    ClaimOptions,
     Operation,
     Request,
     ResultSlot,
@@ -133,8 +134,8 @@ def claims_ahead(queue: Queue, counted: Counted) -> None:
     inside: Any = queue
     groups = [f"b/large/{n}" for n in range(20)]
     queue.publish_many((group, "x" * 90_000) for group in groups)
-    claim = Claim("w", VISIBILITY, 0, 200, True, group_filter=("prefix", '["b/large/","b/large0"]'))
-    claim.is_ahead, claim.future = True, ResultSlot()
+    claim = Claim("w", VISIBILITY, ClaimOptions(groups=("prefix", '["b/large/","b/large0"]'), is_ahead=True), 200, True)
+    claim.future = ResultSlot()
     batcher = Batcher(1000, 10_000)
     batcher.add(claim)
     with counted("claim ahead"):
@@ -152,7 +153,9 @@ def runs(queue: Queue, counted: Counted) -> None:
     queue.publish_many((group, n) for group in groups for n in range(6))
 
     def claim_runs() -> tuple[Claim, Batch]:
-        claim = Claim("w", VISIBILITY, 0, 8, True, True, ("list", json.dumps(groups)), runs=2, depth=3)
+        claim = Claim(
+            "w", VISIBILITY, ClaimOptions(groups=("list", json.dumps(groups)), run=True), 8, True, runs=2, depth=3
+        )
         claim.future = ResultSlot()
         batcher = Batcher(100, 10_000)
         batcher.add(claim)
@@ -217,9 +220,11 @@ def through_a_hub(queue: Queue, counted: Counted) -> None:
         made: Request = database.request(batcher.next_batch(), database.add_lane(), 1)
         return made
 
-    requests = [request(Settlement(_lost_lease(queue), ACK), Claim(name, VISIBILITY, 0, 1, True)) for name in "vw"]
+    requests = [
+        request(Settlement(_lost_lease(queue), ACK), Claim(name, VISIBILITY, ClaimOptions(), 1, True)) for name in "vw"
+    ]
     requests.append(request(inside._operations.publish(FREE, 1, dedup_id=requests[0].lane)))
-    run = request(Claim("w", VISIBILITY, 0, 3, True, run=True))
+    run = request(Claim("w", VISIBILITY, ClaimOptions(run=True), 3, True))
     queue.publish_many((f"b/{run.lane}/{n}", 1) for n in range(4))
     queue.ack_many(queue.claim_many())
     with counted("shared transaction"):
@@ -254,7 +259,7 @@ def stored_procedures(queue: Queue, counted: Counted) -> None:
         for group in ("a/old/0000/x", FREE, FREE):
             run(f"publish to {group}", inside._operations.publish(group, 1))
         for ack in (Settlement(queue.claim(group_id=FREE), ACK), None):
-            claim = Claim("w", 0.5, 0, 1, False, group_filter=only)
+            claim = Claim("w", 0.5, ClaimOptions(groups=only), 1, False)
             if ack is not None:
                 ack.attach_claim(claim)
             run(f"claim of {only}, ack={ack is not None}", claim)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import pytest
 
 import rqfast
-from rqfast._core import Claim
+from rqfast._core import Claim, ClaimOptions
 from tests.subscriptions.table import DDL, ROLES
 from tests.support.large_events import WITHOUT_ZSTD, ZSTD, order
 from tests.support.place import SECONDS, run
@@ -134,7 +134,7 @@ def test_claims_ahead_are_limited_in_unpacked_bytes(place):
 
     async def scenario():
         async with place.connect() as queue:
-            return await queue.worker_api.claim(Claim("w", 30, 0, 100, True), waits=False, ahead_of=100)
+            return await queue.worker_api.claim(Claim("w", 30, ClaimOptions(), 100, True), waits=False, ahead_of=100)
 
     assert len(run(scenario())) == 16
 

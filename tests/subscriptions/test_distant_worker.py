@@ -9,7 +9,7 @@ import time
 import pytest
 
 from rqfast import Context, Worker, connect, connect_async
-from rqfast._core import Claim
+from rqfast._core import Claim, ClaimOptions
 from rqfast.devserver import DevServer
 from tests.support.place import run, serving, until
 from tests.support.proxy import Proxy, contains
@@ -137,6 +137,8 @@ def test_the_claims_in_flight_share_the_limit_on_large_events(in_flight, taken):
     async def scenario():
         async with connect_async(":memory:") as queue:
             await queue.publish_many((f"g/{n}", "x" * 200_000) for n in range(30))
-            return await queue.worker_api.claim(Claim("w", 30, 0, 100, True), waits=False, ahead_of=in_flight)
+            return await queue.worker_api.claim(
+                Claim("w", 30, ClaimOptions(), 100, True), waits=False, ahead_of=in_flight
+            )
 
     assert len(run(scenario())) == taken

@@ -11,6 +11,7 @@ from rqfast._core import (
     AdminOperation,
     Batcher,
     Claim,
+    ClaimOptions,
     Operation,
     Publish,
     Settlement,
@@ -127,7 +128,7 @@ def operate(operation: str = "purge_queue", deadline: float = 1e9) -> AdminOpera
 
 
 def claim(deadline: float = 1e9) -> Claim:
-    call = Claim("w", 60.0, 0, 1, False)
+    call = Claim("w", 60.0, ClaimOptions(), 1, False)
     call.future = Slot()
     share_deadline(call, deadline)
     return call

@@ -16,6 +16,7 @@ from rqfast._core import (
     Batch,
     Batcher,
     Claim,
+    ClaimOptions,
     Operation,
     Publish,
     Settlement,
@@ -71,7 +72,7 @@ class Run:
         elif kind == "operate":
             call = self._note(AdminOperation("pause_queue", int), None)
         elif kind == "claim":
-            call = Claim("w", 30.0, 0, 1, False)
+            call = Claim("w", 30.0, ClaimOptions(), 1, False)
             share_deadline(call, 1e9)
         else:
             acks = [self._settle(group, ACK) for group in how[0]]

@@ -31,6 +31,7 @@ from rqfast._core import (
     Batch,
     Batcher,
     Claim,
+    ClaimOptions,
     Operation,
     Publish,
     Settlement,
@@ -98,7 +99,7 @@ def settle(group: str, seq: int, op: int = ACK, argument: float | str = 0.0) -> 
 
 def claim(limit: int = 1, visibility: float = 30.0, min_priority: int = 0, worker: str = "w") -> Claim:
     """Create a claim that returns a list."""
-    call = Claim(worker, visibility, min_priority, limit, True)
+    call = Claim(worker, visibility, ClaimOptions(min_priority), limit, True)
     waited_for(call)
     return call
 
@@ -756,7 +757,7 @@ class Bench:
         claims = [call for call in calls if isinstance(call, Claim)]
         assert len(settles) + len(news) <= self.batcher.max_rows
         assert len(news) <= 1 or sum(call.size for call in news) <= self.batcher.max_size
-        assert len({(call.visibility, call.min_priority) for call in claims}) <= MAX_CLAIM_SETS
+        assert len({(call.visibility, call.options.min_priority) for call in claims}) <= MAX_CLAIM_SETS
         assert len({call.lease.seq for call in settles}) == len(settles)
 
     def finish(self) -> None:

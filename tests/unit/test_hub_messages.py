@@ -14,6 +14,7 @@ from rqfast._core import (
     ACK,
     DEAD,
     Claim,
+    ClaimOptions,
     RequestGroup,
     Settlement,
     Transaction,
@@ -51,7 +52,7 @@ def test_statements_depend_on_the_settlement(kind: int) -> None:
     queue = Queue()
     client = queue.clients[0]
     add_publish(client, random.Random(0), False, "event")
-    client.add(Claim("w", 30.0, 0, 1, True))
+    client.add(Claim("w", 30.0, ClaimOptions(), 1, True))
     batch, request = client.take()
     resolve(queue, client, batch, queue.run(merge(TEXTS, [request]))[0])
     queue.db.execute("UPDATE messages SET locked_by=NULL")

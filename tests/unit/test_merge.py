@@ -16,6 +16,7 @@ from rqfast._core import (
     DEFER,
     NACK,
     Claim,
+    ClaimOptions,
     Lease,
     Request,
     Settlement,
@@ -55,7 +56,13 @@ def test_each_request_gets_its_own_reply(queue: Queue, seed: int) -> None:
                 client.add(Settlement(lease, *choose.choice([(ACK,), (ACK,), (NACK,), (DEFER, 3.0), (DEAD, "bad")])))
             for _ in range(choose.randint(0, 2) if calls or settled else 1):
                 client.add(
-                    Claim("w", choose.choice([30.0, 60.0]), choose.choice([0, 0, 1]), choose.randint(1, 3), True)
+                    Claim(
+                        "w",
+                        choose.choice([30.0, 60.0]),
+                        ClaimOptions(choose.choice([0, 0, 1])),
+                        choose.randint(1, 3),
+                        True,
+                    )
                 )
             taken.append((client, calls, *client.take()))
         requests = [request for *_, request in taken]
@@ -75,7 +82,7 @@ def test_a_message_depends_on_its_own_ack(queue: Queue) -> None:
     first, second = queue.clients[:2]
     for group in "ab":
         first.add(make_publish(group, group))
-    first.add(Claim("w", 30.0, 0, 2, True))
+    first.add(Claim("w", 30.0, ClaimOptions(), 2, True))
     batch, request = first.take()
     resolve(queue, first, batch, queue.run(merge(TEXTS, [request]))[0])
     one, other = first.held
@@ -93,7 +100,7 @@ def test_each_claim_gets_one_message_before_another_gets_two(queue: Queue) -> No
         queue.clients[0].add(make_publish(group, 1))
     queue.run(merge(TEXTS, [queue.clients[0].take()[1]]))
     for client in queue.clients[:3]:
-        client.add(Claim("w", 30.0, 0, 3, True))
+        client.add(Claim("w", 30.0, ClaimOptions(), 3, True))
     replies = queue.run(merge(TEXTS, [client.take()[1] for client in queue.clients[:3]]))
     assert [len(reply.claimed[0]) for reply in replies] == [2, 1, 1]
 
@@ -107,7 +114,7 @@ def test_merged_claims_return_every_field(queue: Queue, tmp_path, run, further) 
     queue.load(tmp_path / "queue.db")
     queue.now = clock.now
     clients = queue.clients[:3]
-    claims = [client.add(Claim("w", 30.0, 0, 1, True, run)) for client in clients]
+    claims = [client.add(Claim("w", 30.0, ClaimOptions(run=run), 1, True)) for client in clients]
     batches, requests = zip(*(client.take() for client in clients), strict=True)
     for batch, reply in zip(batches, queue.run(merge(TEXTS, list(requests))), strict=True):
         *fields, [[row]] = orjson.loads(encode_reply("lane", 1, reply))[2:]

@@ -19,6 +19,7 @@ from rqfast._core import (
     PARK,
     Batcher,
     Claim,
+    ClaimOptions,
     ResultList,
     ResultSlot,
     Settlement,
@@ -87,7 +88,7 @@ def test_what_is_put_back_goes_together_as_one_call(op: int) -> None:
 
 
 def test_each_run_has_a_block_of_its_own() -> None:
-    claims = [Claim("w", 30.0, 0, 10, True, run) for run in (False, True, False, True)]
+    claims = [Claim("w", 30.0, ClaimOptions(run=run), 10, True) for run in (False, True, False, True)]
     for claim in claims:
         claim.future = ResultSlot()
         share_deadline(claim, 1e9)
@@ -102,7 +103,7 @@ def test_each_run_has_a_block_of_its_own() -> None:
 
 def run_claim(seq: int | None = None) -> Claim:
     """Create a claim of a run. With `seq`, it has an `ack=`."""
-    claim = Claim("w", 30.0, 0, 10, True, True)
+    claim = Claim("w", 30.0, ClaimOptions(run=True), 10, True)
     claim.future = ResultSlot()
     share_deadline(claim, 1e9)
     if seq is not None:

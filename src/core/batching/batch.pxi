@@ -256,18 +256,6 @@ cdef class Batch:
         return any([call._has_caller() for call in self.calls()])
 
     @property
-    def claims_ahead(self):
-        """True if any claim has `is_ahead`."""
-        cdef ClaimSet one
-        return any([one.is_ahead for one in self.claim_sets])
-
-    @property
-    def claims_many_runs(self):
-        """True if any claim has `runs`."""
-        cdef ClaimSet one
-        return any([one.runs for one in self.claim_sets])
-
-    @property
     def settles_runs(self):
         """True if any settlement belongs to a run."""
         cdef Settlement call
@@ -406,7 +394,7 @@ cdef class Batch:
 
     cdef ClaimSet set_for(self, Claim call):
         cdef ClaimSet claim_set
-        if call.run:
+        if call.options.run:
             # Claims with `ack=` enter the batch first. Without `reserved_runs`, they could take all MAX_RUNS places in every
             # batch, and starve the claims without an ack.
             if self.runs >= MAX_RUNS - (0 if call.ack is None else self.reserved_runs):
@@ -414,9 +402,7 @@ cdef class Batch:
             self.runs += 1
             return self.new_set(call)
         for claim_set in self.claim_sets:
-            if (not claim_set.run and claim_set.visibility == call.visibility and claim_set.min_priority == call.min_priority
-                    and claim_set.is_ahead == call.is_ahead
-                    and (claim_set.group_filter is call.group_filter or claim_set.group_filter == call.group_filter)):
+            if claim_set.visibility == call.visibility and claim_set.options == call.options:
                 return claim_set
         if len(self.claim_sets) - self.runs >= MAX_CLAIM_SETS:
             return None
@@ -425,13 +411,10 @@ cdef class Batch:
     cdef ClaimSet new_set(self, Claim call):
         cdef ClaimSet claim_set = ClaimSet.__new__(ClaimSet)
         claim_set.visibility = call.visibility
-        claim_set.min_priority = call.min_priority
+        claim_set.options = call.options
         claim_set.worker = call.worker
-        claim_set.run = call.run
         claim_set.runs = call.runs
         claim_set.depth = call.depth
-        claim_set.is_ahead = call.is_ahead
-        claim_set.group_filter = call.group_filter
         claim_set.claims = []
         self.claim_sets.append(claim_set)
         return claim_set
@@ -553,7 +536,7 @@ cdef class Batch:
         for claim_set in self.claim_sets:
             claim_set.token = f"~{name if claim_set.worker is None else claim_set.worker}:{lane}.{number}.{place}"
             place += 1
-            if claim_set.run:
+            if claim_set.options.run:
                 claim_set.token += "+"
         return 0
 
@@ -692,15 +675,15 @@ cdef class Batch:
         cdef Py_ssize_t groups = count
         outcome.has_claimed |= count > 0
         # The rows of RETURNING come in no defined order, so both branches sort them.
-        if claim_set.run:
+        if claim_set.options.run:
             leases = _runs_from_rows(sorted(rows, key=_claim_order_key), claim_set.token, claim_set.runs, decode, clock)
             groups = sum([lease._place == 0 for lease in leases])
         else:
             leases = _heads_from_rows(rows, claim_set.token, decode, clock)
         # A claim that got fewer groups than it wanted shows that no more are claimable. That does not follow if it got few
         # messages from enough groups, or if it had a filter.
-        if groups < claim_set._groups() and claim_set.group_filter is None:
-            outcome.exhausted_priorities.append(claim_set.min_priority)
+        if groups < claim_set._groups() and claim_set.options.takes_any_group:
+            outcome.exhausted_priorities.append(claim_set.options.min_priority)
         for call in claim_set.claims:
             if call.ack_lost:
                 outcome.claims_with_lost_ack.append(call)

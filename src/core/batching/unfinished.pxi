@@ -45,9 +45,9 @@ cdef class Unfinished:
         # True if a call for one of the claim's groups was made before it.
         if self.first_admin < claim.made:
             return True
-        if claim.group_filter is None or self.first > claim.made:
+        if claim.options.groups is None or self.first > claim.made:
             return self.first < claim.made
-        groups = orjson.loads(claim.group_filter[1])
+        groups = orjson.loads(claim.options.groups[1])
         if not claim._names_groups():
             low, high = groups
             groups = [group for group in self.first_of_group if low <= group < high]

@@ -424,9 +424,7 @@ cdef class Settlement(Operation):
 cdef class Claim(Operation):
     """A claim of the first message of up to `limit` groups, or of a run of up to `limit` messages.
 
-    If `wants_list`, the result is a list, else a single lease. `group_filter` limits the groups:
-    ("list", JSON list of groups), ("prefix", JSON list of two bounds) or None. The dispatcher changes "prefix" to
-    "indexed" if the prefix has an index.
+    If `wants_list`, the result is a list, else a single lease.
 
     `deadline` is when the current request times out. The caller waits for a message until `wait_until`, and for the whole
     call until `call_deadline`. `has_polled` is True after a poll has found no message for it. `applied` is True if an earlier
@@ -435,8 +433,7 @@ cdef class Claim(Operation):
 
     A worker sets `runs` to take the runs of that many groups. They share `limit`, and each has at most `depth` messages.
 
-    With `is_ahead`, it may leave large events in the queue. See sql/queue/ahead.sql. `ahead_of` is how many messages its
-    worker's claims in flight ask for. They share the limits on bytes.
+    `ahead_of` is how many messages its worker's claims in flight ask for. They share the limits on bytes.
 
     With `is_held`, it waits for the earlier calls for its groups. A claim with `may_overtake` is held only by
     `hold_worker_claims`.
@@ -446,18 +443,15 @@ cdef class Claim(Operation):
 
     cdef readonly str worker
     cdef readonly double visibility
-    cdef readonly int min_priority
+    cdef public ClaimOptions options
     cdef readonly Py_ssize_t limit
     cdef readonly bint wants_list
-    cdef readonly bint run
     cdef readonly Py_ssize_t runs
     cdef readonly Py_ssize_t depth
-    cdef public tuple group_filter
     cdef readonly double wait_until
     cdef readonly double call_deadline
     cdef public bint has_polled
     cdef public bint is_ended
-    cdef public bint is_ahead
     cdef public Py_ssize_t ahead_of
     cdef public bint applied
     cdef public bint may_overtake
@@ -472,17 +466,15 @@ cdef class Claim(Operation):
         self.kind = IS_CLAIM
         _init_claim_times(self)
 
-    def __init__(self, str worker not None, double visibility, int min_priority, Py_ssize_t limit, bint wants_list,
-                 bint run=False, tuple group_filter=None, Py_ssize_t runs=0, Py_ssize_t depth=0):
+    def __init__(self, str worker not None, double visibility, ClaimOptions options not None, Py_ssize_t limit, bint wants_list,
+                 Py_ssize_t runs=0, Py_ssize_t depth=0):
         self.worker = worker
         self.visibility = visibility
-        self.min_priority = min_priority
+        self.options = options
         self.limit = limit
         self.wants_list = wants_list
-        self.run = run
         self.runs = min(runs, limit)
         self.depth = depth or limit
-        self.group_filter = group_filter
 
     def wait_for(self, future, keepalive):
         """Report to `future`, and keep `keepalive` alive until then."""
@@ -500,7 +492,7 @@ cdef class Claim(Operation):
         self.ack = None
 
     cdef bint _names_groups(self) except -1:
-        return self.group_filter is not None and self.group_filter[0] == "list"
+        return self.options.groups is not None and self.options.groups[0] == "list"
 
     cdef bint _is_late(self, double now, double grace) except -1:
         # A held claim waits behind earlier calls, and so may one with `has_grace`. Neither is late while the requests make

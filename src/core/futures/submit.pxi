@@ -143,14 +143,14 @@ cdef class Submitter:
         self._start(call)
         return future
 
-    def claim(self, worker_id, visibility, min_priority, wait, lease):
+    def claim(self, worker_id, visibility, ClaimOptions options not None, wait, lease):
         """Claim a message without waiting for one. Also acknowledge `lease` unless it is None."""
         cdef Settlement settle
-        if wait is not _ZERO or not (lease is None or type(lease) is Lease):
+        if wait is not _ZERO or not (lease is None or type(lease) is Lease) or not options.takes_any_group:
             return None
         cdef Claim call = make_simple_claim(
-            self.default_worker_id() if worker_id is None else worker_id, visibility, min_priority, 1, False)
-        if call is None or not (lease is not None or self.batcher.waiting() or self.can_claim_now(call.min_priority)):
+            self.default_worker_id() if worker_id is None else worker_id, visibility, options, 1, False)
+        if call is None or not (lease is not None or self.batcher.waiting() or self.can_claim_now(options.min_priority)):
             return None
         future = self.new_future()
         claimed = _claim_future(future, self.unclaim)
@@ -164,17 +164,16 @@ cdef class Submitter:
         return claimed
 
 
-cpdef Claim make_simple_claim(worker_id, visibility, min_priority, limit, bint wants_list):
-    """Return a claim of one message of any group, or None if an argument needs the checks in Python."""
-    cdef int level = 0 if min_priority is _ZERO else _small_int(min_priority, 4)
+cpdef Claim make_simple_claim(worker_id, visibility, ClaimOptions options, limit, bint wants_list):
+    """Return a claim of one message, or None if an argument needs the checks in Python."""
     cdef double seconds = <double>visibility if type(visibility) is float else _small_int(visibility, 1 << 30)
-    if level < 0 or type(worker_id) is not str or not 0 < seconds < INFINITY or _small_int(limit, 1) != 1:
+    if type(worker_id) is not str or not 0 < seconds < INFINITY or _small_int(limit, 1) != 1:
         return None
     check_id(worker_id, "worker_id")
     cdef Claim call = Claim.__new__(Claim)
     call.worker = <str>worker_id
     call.visibility = seconds
-    call.min_priority = level
+    call.options = options
     call.limit = call.depth = 1
     call.wants_list = wants_list
     return call

@@ -17,8 +17,18 @@ cdef str _text(object rows):
 
 cdef tuple _claim_fields(ClaimSet one):
     # A hub that does not know claims ahead refuses a longer row.
-    fields = one.visibility, one.min_priority, one.limit, one.run, one.group_filter, one.token
-    return fields + (True,) if one.is_ahead else fields
+    fields = one.visibility, one.options.min_priority, one.limit, one.options.run, one.options.groups, one.token
+    return fields + (True,) if one.options.is_ahead else fields
+
+
+def hub_takes_claims(Batch batch not None, bint knows_ahead):
+    """Return whether a hub's rows can express the claims of a batch. They have no room for `runs`, or for other options."""
+    cdef ClaimSet one
+    for one in batch.claim_sets:
+        in_row = ClaimOptions(one.options.min_priority, one.options.groups, one.options.run, one.options.is_ahead and knows_ahead)
+        if one.runs or one.options != in_row:
+            return False
+    return True
 
 
 cdef bint _is_list_of_names(object names) except -1:
@@ -116,16 +126,13 @@ def decode_request(list fields not None):
         raise ValueError("the dedup ids are not what they should be")
     for visibility, min_priority, limit, run, only, token, *is_ahead in claims:
         one = ClaimSet.__new__(ClaimSet)
-        one.is_ahead = is_ahead == [True]
-        one.visibility, one.min_priority, one.limit, one.run = visibility, min_priority, limit, run
-        one.group_filter = None if only is None else tuple(only)
-        one.token = token
-        one.claims = []
-        if (f":{request.lane}.{request.number}." not in one.token or not 0 <= one.min_priority <= HIGHEST_PRIORITY
-                or (is_ahead and (one.run or not one.is_ahead))
-                or not 0 < one.limit <= MOST_CLAIMED or (one.group_filter is not None and len(one.group_filter) != 2)):
+        one.options = ClaimOptions(min_priority, None if only is None else tuple(only), run, is_ahead == [True])
+        one.visibility, one.limit, one.token, one.claims = visibility, limit, token, []
+        if (f":{request.lane}.{request.number}." not in one.token or not 0 <= one.options.min_priority <= HIGHEST_PRIORITY
+                or (is_ahead and (run or not one.options.is_ahead))
+                or not 0 < one.limit <= MOST_CLAIMED or (only is not None and len(only) != 2)):
             raise ValueError("a claim is not what it should be")
-        if one.group_filter is not None and not _is_list_of_names(_loads(one._chosen())):
+        if only is not None and not _is_list_of_names(_loads(one._chosen())):
             raise ValueError("the groups of a claim are not what they should be")
         hash(one._key())
         request.claims.append(one)

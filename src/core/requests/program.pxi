@@ -205,11 +205,11 @@ cdef class Program(StatementList):
             self._add_indexed(WAKE_INDEXED, [wanted + EXTRA_GROUPS_TO_WAKE, None, bounds])
         if self.serves_lines:
             self._serve_lines(choices, wanted)
-        if any([first.run for first, _ in choices]):
+        if any([first.options.run for first, _ in choices]):
             self._add(FOLLOWERS_END, [])
         for sets, (first, limit) in zip(shared.values(), choices):
             self._choose_groups(first, limit)
-            if first.run:
+            if first.options.run:
                 self._claim_runs(first)
                 continue
             self.claim_slots.append((len(self.sql), sets))
@@ -234,6 +234,7 @@ cdef class Program(StatementList):
     cdef int _serve_lines(self, list choices, Py_ssize_t wanted) except -1:
         # See sql/queue/lines.sql.
         cdef ClaimSet claims
+        cdef ClaimOptions options
         cdef dict asks = {}
         cdef list names = []
         cdef int statement
@@ -241,16 +242,18 @@ cdef class Program(StatementList):
             for statement in range(M_RUNNING, LEAVING_DO + 1):
                 self._add(statement, [])
         for claims, count in choices:
-            key = claims.min_priority, claims.group_filter or (None, '[""]')
-            asks[key] = asks.get(key, 0) + count
-        for _, (kind, groups) in asks:
-            if kind is not None:
+            options = claims.options.selection
+            asks[options] = asks.get(options, 0) + count
+        for options in asks:
+            if options.groups is not None:
+                kind, groups = options.groups
                 # line_pick picks the lines of all limits that cover one of `names`. For a claim of a prefix, only wider limits
                 # count. So drop its last character, or a limit with the very same prefix would match too.
                 names += _loads(groups) if kind == "list" else [_loads(groups)[0][:-1]]
         self._add(LINE_PICK, [wanted + EXTRA_GROUPS_TO_WAKE, _json(names)])
         self._add(LINE_GATHER, [])
-        for (min_priority, (kind, groups)), count in asks.items():
+        for options, count in asks.items():
+            min_priority, (kind, groups) = options.min_priority, options.groups or (None, '[""]')
             if kind == "indexed":
                 self._add_indexed(ASK_INDEXED, [count, min_priority, groups])
             elif kind is not None:
@@ -279,7 +282,7 @@ cdef class Program(StatementList):
             self._add_all(request.after_claims)
         if request.outcome is not None:
             return self._add_all([request.outcome])
-        high = any([(<ClaimSet>one).min_priority > 0 for _, sets in self.claim_slots for one in sets])
+        high = any([(<ClaimSet>one).options.min_priority > 0 for _, sets in self.claim_slots for one in sets])
         return self._add(OUTCOME_HIGH if high else OUTCOME, [self.lane])
 
     # -- the result ---------------------------------------------------------------------------------------
@@ -304,9 +307,9 @@ cdef class Program(StatementList):
         for slot, sets in self.claim_slots:
             one = sets[0]
             if one.claims and all([(<Claim>claim)._is_abandoned() for claim in one.claims]):
-                read = RUN_READ_BARE if one.run else CLAIM_READ_BARE
+                read = RUN_READ_BARE if one.options.run else CLAIM_READ_BARE
             else:
-                read = RUN_READ if one.run else CLAIM_READ
+                read = RUN_READ if one.options.run else CLAIM_READ
             reads.append((slot, [self.texts.texts[read], one.token]))
         return reads
 
@@ -371,7 +374,7 @@ cdef class Program(StatementList):
         cdef ClaimSet one
         for slot, sets in self.claim_slots:
             one = sets[0]
-            if one.run:
+            if one.options.run:
                 found[one.token] = _unpacked_runs(slots[slot], time + one.visibility)
                 continue
             rows = _unpacked_leases(slots[slot], time + one.visibility)

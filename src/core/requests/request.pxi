@@ -3,35 +3,32 @@
 
 @cython.final
 cdef class ClaimSet:
-    """Claims with the same visibility, min_priority, groups and `is_ahead`, which share a token. Or one claim of runs."""
+    """Claims with the same visibility and options, which share a token. Or one claim of runs."""
 
     cdef double visibility
-    cdef int min_priority
+    cdef ClaimOptions options
     cdef Py_ssize_t limit
-    cdef bint run
     # See `Claim`. In a hub, `depth` and `ahead_of` are 0.
     cdef Py_ssize_t runs
     cdef Py_ssize_t depth
-    cdef bint is_ahead
     cdef Py_ssize_t ahead_of
-    cdef tuple group_filter
     cdef list claims
     cdef str token
     cdef str worker
 
     cdef object _kind(self):
-        return None if self.group_filter is None else self.group_filter[0]
+        return None if self.options.groups is None else self.options.groups[0]
 
     cdef object _chosen(self):
         # The names of the groups, or the bounds of their prefix, as JSON.
-        return None if self.group_filter is None else self.group_filter[1]
+        return None if self.options.groups is None else self.options.groups[1]
 
     cdef Py_ssize_t _groups(self):
-        return (self.runs or 1) if self.run else self.limit
+        return (self.runs or 1) if self.options.run else self.limit
 
     cdef tuple _key(self):
         # Sets with equal keys can share a statement.
-        return (self.token if self.run else None), self.visibility, self.min_priority, self.group_filter, self.is_ahead
+        return (self.token if self.options.run else None), self.visibility, self.options
 
 
 @cython.final

@@ -1,6 +1,6 @@
 # Which calls are plain enough for a short form: a `SingleProgram` in a file, or a `StoredProgram` on rqlite.
 #
-# Both forms have only publishes without options, or one ack and one claim set. Neither has runs, a min_priority, statements
+# Both forms have only publishes without options, or one ack and one claim set with plain options. Neither has statements
 # of the user, admin operations or the lines of limits. A file decides from the batch, which saves making a request.
 #
 # On rqlite, a `LoneProgram` goes first where there is one. It also covers a nack or an extension.
@@ -38,7 +38,7 @@ cdef LoneProgram _lone_ack_or_claim(StatementTexts texts, Request request, objec
         has_hint = ack[LEASE_TOKEN] == claimed_token
         return _lone_program(texts, request, LONE_ACK, ack, texts.state.hint_after_ack) if has_hint else None
     claim = request.claims[0]
-    if claim.group_filter is not None:
+    if claim.options.groups is not None:
         return None
     return _lone_program(texts, request, LONE_ACK_CLAIM if ack else LONE_CLAIM, ack + [claim.token, claim.visibility], None)
 
@@ -86,5 +86,4 @@ cdef bint _is_one_ack_or_claim(Request request, ClientState state) except -1:
 
 
 cdef bint _is_one_plain_claim_set(list sets, ClientState state) except -1:
-    cdef ClaimSet first = sets[0]
-    return len(sets) == 1 and not (first.run or first.min_priority or state.serves_lines())
+    return len(sets) == 1 and (<ClaimSet>sets[0]).options.is_plain and not state.serves_lines()

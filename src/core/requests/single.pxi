@@ -59,7 +59,7 @@ cdef class SingleProgram(StatementList):
         else:
             self._add(WAKE_DUE, [claims.limit + EXTRA_GROUPS_TO_WAKE])
         lease = [claims.token, claims.visibility]
-        self.claims_one = claims.limit == 1 and claims.group_filter is None and not claims.is_ahead
+        self.claims_one = claims.limit == 1 and claims.options.groups is None and not claims.options.is_ahead
         if self.claims_one:
             self._add(SINGLE_STAMP, [claims.visibility])
             self._add(SINGLE_LEASE, lease)

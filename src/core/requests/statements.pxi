@@ -143,7 +143,7 @@ cdef class StatementList:
 
     cdef int _choose_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
         self._stamp_groups(claims, count)
-        if claims.is_ahead:
+        if claims.options.is_ahead:
             size, large = ahead_limits(count, claims.ahead_of)
             parameters = [size, claims.visibility, large]
             self._add(CLAIM_SURPLUS_REFUND, parameters)
@@ -151,14 +151,14 @@ cdef class StatementList:
         return 0
 
     cdef int _stamp_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
-        kind = claims._kind()
+        kind, min_priority = claims._kind(), claims.options.min_priority
         if kind is None:
-            return self._add(CLAIM_ANY + claims.min_priority, [count, claims.visibility])
+            return self._add(CLAIM_ANY + claims.options.min_priority, [count, claims.visibility])
         parameters = [count, claims.visibility, claims._chosen()]
         if kind != "indexed":
-            return self._add(CLAIM_LIST if kind == "list" else CLAIM_PREFIX, parameters + [claims.min_priority])
-        if claims.min_priority:
-            return self._add_indexed(CLAIM_INDEXED_HIGH, parameters + [claims.min_priority])
+            return self._add(CLAIM_LIST if kind == "list" else CLAIM_PREFIX, parameters + [min_priority])
+        if min_priority:
+            return self._add_indexed(CLAIM_INDEXED_HIGH, parameters + [min_priority])
         return self._add_indexed(CLAIM_INDEXED, parameters)
 
 

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, Self, TypeVar
 
-from .._core import Batch, Publish, Reply, ReplySummary, Request
+from .._core import Batch, ClaimOptions, Publish, Reply, ReplySummary, Request
 from ..errors import Unavailable
 from ..sql import Statements
 from .clock import QueueClock
@@ -21,8 +21,6 @@ R = TypeVar("R")
 Rows = list[list[Any]]
 # Reads rows, given names and statements.
 ReadFunction = Callable[[list[str], list[list[Any]]], Awaitable[list[Rows]]]
-# The lowest priority that a claim accepts, and the groups that it may take: None means all.
-ClaimFilter = tuple[int, tuple[str, str] | None]
 # Whether a claim would find a message now, and when the next group or timer is due. None: unknown. 0: a timer is due.
 WorkFound = tuple[bool, float | None]
 
@@ -220,7 +218,7 @@ class Backend(Protocol):
     async def open(self) -> None:
         """Connect, and create the queue's tables if they are missing."""
 
-    async def find_work(self, filters: list[ClaimFilter]) -> list[WorkFound]:
+    async def find_work(self, filters: list[ClaimOptions]) -> list[WorkFound]:
         """Return for each filter whether a claim would find a message."""
 
     def wake_on_commit(self, watch: CommitWatch, wake: Callable[[], None]) -> AbstractContextManager[None]:

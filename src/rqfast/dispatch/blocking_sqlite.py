@@ -384,7 +384,7 @@ class BlockingSqliteDispatcher:
     def _carry_out(self, need: FindWork | RunTimers | Query[Any] | Operation) -> Any:
         """Return what a job of `ClaimSteps` needs."""
         if isinstance(need, FindWork):
-            return [self._write_lock.run(partial(self._database.look, *one)) for one in need.filters]
+            return [self._write_lock.run(partial(self._database.look, one)) for one in need.filters]
         if isinstance(need, RunTimers):
             return self._run_timers()
         if isinstance(need, Query):
@@ -411,7 +411,7 @@ class BlockingSqliteDispatcher:
         """Run the timers that a reply has reported. Let a claim use the indexes for its prefix, and create them."""
         if self._is_timer_due:
             self._run_timers()
-        if call.group_filter is not None:
+        if call.options.groups is not None:
             if check := self._steps.indexes.check([call]):
                 run_job(check, self._carry_out)
             self._steps.indexes.choose(call)

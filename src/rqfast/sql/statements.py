@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import cached_property
 
-from .._core import for_prefix
+from .._core import ClaimOptions, for_prefix
 from .loader import FILES
 from .names import is_shared, quote, table_names
 
@@ -71,8 +71,9 @@ class Statements:
         """The statements about the disk space of a SQLite file."""
         return self._render("space.sql")
 
-    def look(self, min_priority: int, only: tuple[str, str] | None) -> tuple[str, str, list[object]]:
+    def look(self, options: ClaimOptions) -> tuple[str, str, list[object]]:
         """Return the query that finds work for a claim: name, text, parameters after the time."""
+        min_priority, only = options.min_priority, options.groups
         if only is not None and only[0] == "indexed":
             name = "look_indexed_high" if min_priority else "look_indexed"
             return name, for_prefix(self.queue[name], only[1]), [min_priority, only[1]]

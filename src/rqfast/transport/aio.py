@@ -318,15 +318,16 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         `asyncio.shield` and finished tasks keep the result. If you cancel those, the message waits for its lease to
         end.
         """
+        options = self._operations.claim_options(min_priority, group_id, prefix)
         if self._options.claim_ahead > 1 and group_id is None:
-            call = self._operations.claim(worker_id, visibility, 1, min_priority, wait, None, prefix, wants_list=False)
+            call = self._operations.claim(worker_id, visibility, 1, options, wait, wants_list=False)
             return self._claim_ahead(call, None if ack is None else self.ack(ack))
-        if (ack is None or self._on_lost is None) and group_id is None and prefix is None:
-            # The fast path takes only claims that do not wait.
-            future = self._submitter.claim(worker_id, visibility, min_priority, wait, ack)
+        if ack is None or self._on_lost is None:
+            # The fast path takes only claims of any group that do not wait.
+            future = self._submitter.claim(worker_id, visibility, options, wait, ack)
             if future is not None:
                 return future
-        call = self._operations.claim(worker_id, visibility, 1, min_priority, wait, group_id, prefix, wants_list=False)
+        call = self._operations.claim(worker_id, visibility, 1, options, wait, wants_list=False)
         return self._dispatcher.claims.claim(call, [] if ack is None else [self._operations.ack(ack)], self._on_lost)
 
     def _claim_ahead(self, call: Claim, acked: CallFuture[None] | None) -> CallFuture[Lease[T] | None]:
@@ -367,7 +368,8 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         ack: Iterable[Lease[Any]] = (),
     ) -> CallFuture[list[Lease[T]]]:
         """See `Transport.claim_many`."""
-        call = self._operations.claim(worker_id, visibility, limit, min_priority, wait, group_id, prefix)
+        options = self._operations.claim_options(min_priority, group_id, prefix)
+        call = self._operations.claim(worker_id, visibility, limit, options, wait)
         acks = [self._operations.ack(lease) for lease in lease_list(ack, "ack")]
         return self._dispatcher.claims.claim(call, acks, self._on_lost)
 
@@ -384,7 +386,8 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         ack: Iterable[Lease[Any]] = (),
     ) -> CallFuture[list[Lease[T]]]:
         """See `Transport.claim_run`."""
-        call = self._operations.claim(worker_id, visibility, limit, min_priority, wait, group_id, prefix, run=True)
+        options = self._operations.claim_options(min_priority, group_id, prefix, run=True)
+        call = self._operations.claim(worker_id, visibility, limit, options, wait)
         acks = [self._operations.ack(lease) for lease in lease_list(ack, "ack")]
         return self._dispatcher.claims.claim(call, acks, self._on_lost)
 

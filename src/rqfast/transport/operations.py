@@ -235,33 +235,33 @@ class OperationFactory:
     def _statements(self, with_statements: Any) -> list[NamedStatement]:
         return name_statements(check_statements(with_statements), self.queue.prepare_statement)
 
+    def claim_options(self, min_priority: Any, group_id: Any, prefix: Any, *, run: bool = False) -> _core.ClaimOptions:
+        """Check the options of a claim. The defaults skip the checks, because each call of `claim` comes here."""
+        return _core.ClaimOptions(
+            0 if type(min_priority) is int and not min_priority else validation.priority(min_priority, "min_priority"),
+            None if group_id is None and prefix is None else _chosen_groups(group_id, prefix, self._prefixes),
+            run,
+        )
+
     def claim(
         self,
         worker_id: str | None,
         visibility: Any,
         limit: int,
-        min_priority: Any,
+        options: _core.ClaimOptions,
         wait: Any,
-        group_id: Any = None,
-        prefix: Any = None,
         *,
         wants_list: bool = True,
-        run: bool = False,
     ) -> _core.Claim:
         """Create a claim. Its wait starts now."""
         worker = default_worker_id() if worker_id is None else worker_id
-        is_plain = group_id is None and prefix is None and not run
-        call = _core.make_simple_claim(worker, visibility, min_priority, limit, wants_list) if is_plain else None
-        if call is None:
-            call = _core.Claim(
-                worker if worker_id is None else _core.check_id(worker, "worker_id"),
-                validation.seconds(visibility, "visibility", positive=True),
-                validation.priority(min_priority, "min_priority"),
-                validation.limit(limit),
-                wants_list,
-                run,
-                _chosen_groups(group_id, prefix, self._prefixes),
-            )
+        call = _core.make_simple_claim(worker, visibility, options, limit, wants_list) or _core.Claim(
+            worker if worker_id is None else _core.check_id(worker, "worker_id"),
+            validation.seconds(visibility, "visibility", positive=True),
+            options,
+            validation.limit(limit),
+            wants_list,
+        )
         _core.start_wait(call, time.monotonic(), 0.0 if type(wait) is int and wait == 0 else validation.wait(wait))
         return call
 
@@ -323,9 +323,7 @@ class OperationFactory:
 
 
 def _chosen_groups(group_id: Any, prefix: Any, prefixes: Prefixes) -> tuple[str, str] | None:
-    """Return the groups of a claim as the core needs them, or None for all groups."""
-    if group_id is None and prefix is None:
-        return None
+    """Return the group or the prefix of a claim as the core needs it."""
     if prefix is None:
         return GroupFilter(groups=(_core.check_id(group_id, "group_id"),)).encoded
     if group_id is not None:

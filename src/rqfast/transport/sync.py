@@ -412,7 +412,8 @@ class Transport(Generic[T], metaclass=TransportType):
         Raises:
             LeaseLost: The lease in `ack` was lost; nothing was claimed.
         """
-        call = self._operations.claim(worker_id, visibility, 1, min_priority, wait, group_id, prefix)
+        options = self._operations.claim_options(min_priority, group_id, prefix)
+        call = self._operations.claim(worker_id, visibility, 1, options, wait)
         if self._options.claim_ahead > 1 and group_id is None:
             return self._claim_ahead(call, ack)
         leases = self._dispatcher.claim(call, [] if ack is None else [self._operations.ack(ack)], self._on_lost)
@@ -450,7 +451,8 @@ class Transport(Generic[T], metaclass=TransportType):
         Raises:
             LeaseLost: A lease in `ack` was lost; nothing was claimed.
         """
-        call = self._operations.claim(worker_id, visibility, limit, min_priority, wait, group_id, prefix)
+        options = self._operations.claim_options(min_priority, group_id, prefix)
+        call = self._operations.claim(worker_id, visibility, limit, options, wait)
         acks = [self._operations.ack(lease) for lease in lease_list(ack, "ack")]
         return self._dispatcher.claim(call, acks, self._on_lost)
 
@@ -486,7 +488,8 @@ class Transport(Generic[T], metaclass=TransportType):
             ...         work(lease.event)
             ...     run = t.claim_run(limit=100, ack=run)
         """
-        call = self._operations.claim(worker_id, visibility, limit, min_priority, wait, group_id, prefix, run=True)
+        options = self._operations.claim_options(min_priority, group_id, prefix, run=True)
+        call = self._operations.claim(worker_id, visibility, limit, options, wait)
         acks = [self._operations.ack(lease) for lease in lease_list(ack, "ack")]
         return self._dispatcher.claim(call, acks, self._on_lost)
 

@@ -7,6 +7,7 @@ import time
 from asyncio import Future
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from .._core import (
@@ -124,7 +125,8 @@ class WorkerApi:
         claim.has_grace = claim.is_workers = True
         # `is_ahead` adds SQL that leaves large events in the queue (sql/queue/ahead.sql). Skip that SQL if the claims
         # in flight ask for at most `MAX_LARGE` groups, because that many large events are allowed.
-        claim.is_ahead = ahead_of * (claim.runs or claim.limit) > MAX_LARGE * claim.limit
+        if ahead_of * (claim.runs or claim.limit) > MAX_LARGE * claim.limit:
+            claim.options = replace(claim.options, is_ahead=True)
         claim.ahead_of = ahead_of
         return self._dispatcher.claims.submit(claim)
 

@@ -14,7 +14,7 @@ import socket
 import sys
 from typing import Any
 
-from ..._core import Batch, Request, StatementTexts
+from ..._core import Batch, Request, StatementTexts, hub_takes_claims
 from ...call_future import cancel_tasks
 from ...sql import Statements
 from ...sql.migrations import SCHEMA_VERSION
@@ -77,9 +77,8 @@ class HubClient:
             and batch.admin is None
             and batch.rows <= MAX_ROWS
             and batch.size <= MAX_REQUEST
-            and (self._connection.takes_claims_ahead or not batch.claims_ahead)
+            and hub_takes_claims(batch, self._connection.takes_claims_ahead)
             and (self._connection.knows_followers or not batch.settles_runs)
-            and not batch.claims_many_runs
         )
 
     async def send(self, request: Request) -> Answer:

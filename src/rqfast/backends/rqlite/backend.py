@@ -8,12 +8,12 @@ import time
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any, TypeVar
 
-from ..._core import Batch, Publish, Reply, ReplySummary, Request, StatementTexts, encode_program, merge
+from ..._core import Batch, ClaimOptions, Publish, Reply, ReplySummary, Request, StatementTexts, encode_program, merge
 from ...arguments.options import TransportOptions
 from ...errors import InvalidMessage, OutcomeUnknown, TransactionRefused, Unavailable
 from ...sql import Statements
 from ...sql.user_statements import to_rqlite
-from ..base import Backend, ClaimFilter, Query, Rows, WorkFound
+from ..base import Backend, Query, Rows, WorkFound
 from ..clock import QueueClock
 from ..hub.address import chosen_hub
 from ..hub.client import HubClient
@@ -151,10 +151,10 @@ class RqliteBackend(Backend):
     def _setup(self, timeout: float) -> QueueSetup:
         return QueueSetup(self._client, self.statements, self._options, self._clock, deadline_in(timeout), self._upkeep)
 
-    async def find_work(self, filters: list[ClaimFilter]) -> list[WorkFound]:
+    async def find_work(self, filters: list[ClaimOptions]) -> list[WorkFound]:
         """Poll with a weak read. If a former leader answers with old rows, waiting claims are only delayed."""
         now = self._clock.now()
-        looks = [self.statements.look(priority, groups) for priority, groups in filters]
+        looks = [self.statements.look(options) for options in filters]
         found = await self._client.send_until_answered(
             READ_WEAK,
             [[text, now, *parameters] for _, text, parameters in looks],

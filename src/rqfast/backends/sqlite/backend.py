@@ -11,11 +11,11 @@ from functools import partial
 from time import sleep
 from typing import Any, TypeVar
 
-from ..._core import Batch, Publish, Reply, ReplySummary, Request
+from ..._core import Batch, ClaimOptions, Publish, Reply, ReplySummary, Request
 from ...errors import Unavailable, Undecided
 from ...sql import Statements
 from ...sql.user_statements import for_sqlite
-from ..base import Backend, ClaimFilter, Query, WorkFound
+from ..base import Backend, Query, WorkFound
 from ..clock import QueueClock
 from ..commit_watch import CommitWatch
 from ..hub.client import HubClient
@@ -182,9 +182,9 @@ class SqliteBackend(Backend):
             await self.hub.open(self.database_id)
             await self._lane.open()
 
-    async def find_work(self, filters: list[ClaimFilter]) -> list[WorkFound]:
+    async def find_work(self, filters: list[ClaimOptions]) -> list[WorkFound]:
         return await asyncio.get_running_loop().run_in_executor(
-            self._thread, lambda: [self._database.look(priority, groups) for priority, groups in filters]
+            self._thread, lambda: [self._database.look(options) for options in filters]
         )
 
     def wake_on_commit(self, watch: CommitWatch, wake: Callable[[], None]) -> AbstractContextManager[None]:

@@ -20,7 +20,7 @@ from typing import Any
 
 import orjson
 
-from ..._core import Batch, Program, Reply, ReplySummary, Request, SingleProgram, StatementTexts, merge
+from ..._core import Batch, ClaimOptions, Program, Reply, ReplySummary, Request, SingleProgram, StatementTexts, merge
 from ...arguments.options import TransportOptions, default_worker_id
 from ...errors import (
     Closed,
@@ -367,9 +367,9 @@ class SqliteDatabase:
         self.clock.saw(outcome.t)
         return outcome
 
-    def look(self, min_priority: int, only: tuple[str, str] | None = None) -> tuple[bool, float | None]:
-        """Return whether a claim (of these groups only) would find work, and when the next blocked group is ready."""
-        name, text, parameters = self.statements.look(min_priority, only)
+    def look(self, options: ClaimOptions) -> tuple[bool, float | None]:
+        """Return whether a claim with these options would find work, and when the next blocked group is ready."""
+        name, text, parameters = self.statements.look(options)
         work, ready_at, t = self._checked_read(name, text, self.clock.now(), *parameters)[0]
         self.clock.saw(t)
         return bool(work), ready_at

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from ..._core import (
     Claim,
     ClaimFuture,
+    ClaimOptions,
     Lease,
     Operation,
     ResultSlot,
@@ -38,20 +39,19 @@ if TYPE_CHECKING:
 # How often the leases that wait are checked, in seconds.
 CHECK_INTERVAL = 0.1
 
-# The worker, visibility, min_priority and group filter of a claim.
-Arguments = tuple[str, float, int, tuple[str, str] | None]
+# The worker, visibility and options of a claim.
+Arguments = tuple[str, float, ClaimOptions]
 
 # A lease, and the monotonic time at which it began to wait.
 Held = tuple[Lease[Any], float]
 
 
 def _arguments(claim: Claim) -> Arguments:
-    return claim.worker, claim.visibility, claim.min_priority, claim.group_filter
+    return claim.worker, claim.visibility, claim.options
 
 
 def _new_claim(arguments: Arguments, limit: int) -> Claim:
-    worker, visibility, min_priority, groups = arguments
-    claim = Claim(worker, visibility, min_priority, limit, True, False, groups)
+    claim = Claim(*arguments, limit, True)
     # This claim does not wait for messages. If it finds none, the caller's own claim follows and does the waiting.
     start_wait(claim, time.monotonic(), 0.0)
     claim.may_overtake = claim.has_grace = True

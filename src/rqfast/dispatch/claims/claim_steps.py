@@ -18,8 +18,8 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from ..._core import EXTEND, Claim, Lease, ReplySummary, Settlement, Unfinished, one_per_run
-from ...backends.base import ClaimFilter, Query, WorkFound
+from ..._core import EXTEND, Claim, ClaimOptions, Lease, ReplySummary, Settlement, Unfinished, one_per_run
+from ...backends.base import Query, WorkFound
 from ...backends.clock import QueueClock
 from ...backends.commit_watch import CommitWatch
 from ...sql import Statements
@@ -44,7 +44,7 @@ class Next(enum.Enum):
 class FindWork(NamedTuple):
     """A poll needs a `WorkFound` for each of these filters."""
 
-    filters: list[ClaimFilter]
+    filters: list[ClaimOptions]
 
 
 class RunTimers(NamedTuple):
@@ -79,13 +79,14 @@ class ClaimSteps:
         """Return the first step. A claim polls first unless it will probably find a message, or costs no request."""
         # A worker claims ahead only while there is a backlog, so such a claim will probably find messages. The policy
         # only knows whether any group has work, so it cannot answer for a claim with a group filter.
-        is_likely = claim.ahead_of or (claim.group_filter is None and self.policy.claims_at_once(claim.min_priority))
+        options = claim.options
+        is_likely = claim.ahead_of or (options.takes_any_group and self.policy.claims_at_once(options.min_priority))
         return Next.SEND if claim.ack is not None or is_likely or is_request_due else Next.POLL
 
-    def poll(self, claims: list[Claim]) -> Job[set[ClaimFilter]]:
+    def poll(self, claims: list[Claim]) -> Job[set[ClaimOptions]]:
         """Return the filters that have work. Due timers run first, because they may publish or remove a message."""
         began, now = time.monotonic(), self._now()
-        filters = list(dict.fromkeys(map(_filter_of, claims)))
+        filters = list(dict.fromkeys(claim.options.selection for claim in claims))
         found = yield from self._find_work(filters)
         is_due = self.timers.need_a_look(found[filters[0]][1])
         while is_due:
@@ -93,7 +94,7 @@ class ClaimSteps:
             found = yield from self._find_work(filters)
             # One run of the timers removes only some expired messages, and the others hide the messages behind them.
             # Run the timers again if a claim would otherwise end now without a message.
-            ending = {_filter_of(one) for one in claims if one.wait_until <= time.monotonic()}
+            ending = {one.options.selection for one in claims if one.wait_until <= time.monotonic()}
             is_due = self.timers.are_behind(found[filters[0]][1], now) and any(
                 not found[one][0] for one in ending & found.keys()
             )
@@ -102,21 +103,21 @@ class ClaimSteps:
         self.commits.polled(bool(has_work), began)
         return has_work
 
-    def _find_work(self, filters: list[ClaimFilter]) -> Job[dict[ClaimFilter, WorkFound]]:
+    def _find_work(self, filters: list[ClaimOptions]) -> Job[dict[ClaimOptions, WorkFound]]:
         """Poll for the first filter, and for all others that may have work.
 
         The database compiles a long statement for each. So if they are many, a short one first finds those with groups.
         """
         if len(filters) > MAX_PLAIN_FILTERS:
-            ranges = orjson.dumps([_range(groups) for _, groups in filters]).decode()
+            ranges = orjson.dumps([_range(one.groups) for one in filters]).decode()
             statement = [self._statements.queue["ranges_with_groups"], ranges]
             [rows] = yield Query(["ranges_with_groups"], [statement], list, is_weak=True)
             filters = [filters[position] for position in {0, *(row[0] for row in rows)}]
         return dict(zip(filters, (yield FindWork(filters)), strict=True))
 
-    def after_poll(self, claim: Claim, has_work: set[ClaimFilter], unfinished: Unfinished | None) -> Next:
+    def after_poll(self, claim: Claim, has_work: set[ClaimOptions], unfinished: Unfinished | None) -> Next:
         """Return the step after a poll. It has not seen the calls that were `unfinished` when it began."""
-        claim.has_polled = _filter_of(claim) not in has_work
+        claim.has_polled = claim.options.selection not in has_work
         if claim.has_polled and claim.wait_until > time.monotonic():
             return Next.SLEEP
         if claim.has_polled and not (unfinished is not None and unfinished.hold(claim)):
@@ -167,10 +168,6 @@ def extended(leases: list[Lease[Any]], accepted: list[bool]) -> list[Lease[Any]]
     """Return the leases that are left, given whether each of their `extensions` was accepted."""
     lost = {lease.group_id for lease, ok in zip(one_per_run(leases), accepted, strict=True) if not ok}
     return [lease for lease in leases if lease.group_id not in lost]
-
-
-def _filter_of(claim: Claim) -> ClaimFilter:
-    return claim.min_priority, claim.group_filter
 
 
 def _range(groups: tuple[str, str] | None) -> tuple[str, str]:

@@ -55,8 +55,8 @@ class LoopClaims:
 
     def is_plain(self, claim: Claim, has_ack: bool) -> bool:
         """Return whether a claim is for one message of any group, and needs no poll. This works in any thread."""
-        is_single = claim.limit == 1 and not claim.run and claim.group_filter is None
-        return is_single and (has_ack or self._steps.policy.claims_at_once(claim.min_priority))
+        is_single = claim.limit == 1 and not claim.options.run and claim.options.takes_any_group
+        return is_single and (has_ack or self._steps.policy.claims_at_once(claim.options.min_priority))
 
     def prepare(self, claim: Claim, ack: Settlement | None = None) -> None:
         """Start a plain claim for a thread that sends it itself. If it cannot, `submit` still takes the claim."""

@@ -78,8 +78,9 @@ class PollPolicy:
         has only woken groups of a lower priority, which became due before its own. That can take many requests, so
         only the claim of a worker continues.
         """
-        wakes_all = claim.may_overtake and claim.min_priority > 0
-        return wakes_all or claim.group_filter is not None or self._marked_priority >= claim.min_priority
+        options = claim.options
+        wakes_all = claim.may_overtake and options.min_priority > 0
+        return wakes_all or not options.takes_any_group or self._marked_priority >= options.min_priority
 
     def polled(self, work: bool, next_ready: float | None) -> None:
         """Learn from a poll. `next_ready` is when the next blocked group becomes ready, or a timer is due."""

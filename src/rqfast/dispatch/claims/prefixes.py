@@ -7,6 +7,7 @@ import math
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Any
 
@@ -38,7 +39,8 @@ def _length(bounds: str) -> int:
 
 
 def _bounds(claim: Claim) -> str | None:
-    return None if claim.group_filter is None or claim.group_filter[0] == "list" else claim.group_filter[1]
+    groups = claim.options.groups
+    return None if groups is None or groups[0] == "list" else groups[1]
 
 
 class PrefixIndexes:
@@ -59,7 +61,9 @@ class PrefixIndexes:
     def choose(self, claim: Claim) -> None:
         """Let a claim use the index of its prefix, if there is one."""
         if bounds := _bounds(claim):
-            claim.group_filter = "indexed" if _length(bounds) in self._lengths else "prefix", bounds
+            groups = "indexed" if _length(bounds) in self._lengths else "prefix", bounds
+            if groups != claim.options.groups:
+                claim.options = replace(claim.options, groups=groups)
 
     def is_new(self, claim: Claim) -> bool:
         """Return whether the claim has a prefix that was never checked."""

@@ -14,6 +14,7 @@ from typing import Any
 from ..._core import (
     Batcher,
     Claim,
+    ClaimOptions,
     Transaction,
     resume_timeout,
     start_call_timeout,
@@ -81,7 +82,7 @@ class WaitingClaims:
         start_call_timeout(claim, time.monotonic(), self._backend.outage_timeout)
         if self._steps.first(claim, self._batcher.waiting() > 0) is Next.SEND:
             start_timeout(claim, time.monotonic(), self._backend.timeout)
-            if claim.group_filter is not None:
+            if claim.options.groups is not None:
                 self._indexes.choose(claim)
                 # Polls check whether a prefix needs an index. A busy worker never polls, so check here too.
                 self._check_prefixes([claim])
@@ -168,8 +169,8 @@ class WaitingClaims:
         for claim in waiting:
             # Send only claims that fit in one request. A second request would probably find no message left, and cost a
             # write. Claims with a group filter poll first, because the message may belong to another group.
-            is_separate = claim.group_filter is not None or (sent and not _share_statement(claim, sent[0]))
-            if is_separate or claim.min_priority > max_priority or len(sent) >= MAX_WOKEN_CLAIMS:
+            is_separate = not claim.options.takes_any_group or (sent and not _share_statement(claim, sent[0]))
+            if is_separate or claim.options.min_priority > max_priority or len(sent) >= MAX_WOKEN_CLAIMS:
                 self._claims.append(claim)
             elif not claim.is_abandoned:
                 sent.append(claim)
@@ -261,7 +262,7 @@ class WaitingClaims:
         pause = self._steps.pause(self._claims)
         self._sleeping_until = time.monotonic() + pause
         assert self._notified is not None
-        takes_any = any(claim.group_filter is None and claim.min_priority == 0 for claim in self._claims)
+        takes_any = any(claim.options.selection == ClaimOptions() for claim in self._claims)
         self._backend.hub.wake_on_work(self._notified, takes_any)
         try:
             with self._backend.wake_on_commit(self._steps.commits, self._notified.set):
@@ -285,6 +286,5 @@ class WaitingClaims:
 
 def _share_statement(claim: Claim, other: Claim) -> bool:
     """Return whether one statement can serve both claims."""
-    return (claim.visibility, claim.min_priority) == (other.visibility, other.min_priority) and not (
-        claim.run or other.run
-    )
+    is_alike = claim.visibility == other.visibility and claim.options.selection == other.options.selection
+    return is_alike and not (claim.options.run or other.options.run)

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 import orjson
 
-from ..._core import Claim, ClaimFuture, Lease
+from ..._core import Claim, ClaimFuture, ClaimOptions, Lease
 from ...arguments.group_filter import GroupFilter, prefix_upper_bound
 from ...backends.base import Query
 from ...errors import RqfastError, SchemaError, StatementError
@@ -279,11 +279,11 @@ class QueueSource(MessageSource):
         return leases
 
     def _claims(self, limit: int, min_priority: int, is_ahead: bool) -> list[Claim]:
-        common = self._worker_id, self._visibility, min_priority
+        common = self._worker_id, self._visibility, ClaimOptions(min_priority, self._groups, self._runs is not None)
         if self._runs is None:
-            return [Claim(*common, limit, True, False, self._groups)]
+            return [Claim(*common, limit, True)]
         sizes = self._runs.claims(limit, is_ahead)
-        return [Claim(*common, one.limit, True, True, self._groups, one.runs, one.depth) for one in sizes]
+        return [Claim(*common, one.limit, True, one.runs, one.depth) for one in sizes]
 
     def end_wait(self) -> None:
         self._end(self._waiting)
