@@ -11,6 +11,7 @@ from contextlib import nullcontext
 
 import pytest
 
+from rqfast.backends.rqlite.requests.retry import IMPOSSIBLE
 from tests.support.cluster import NO_SERVER, Cluster, find_rqlited
 from tests.support.databases import ClusterDatabase
 from tests.support.devserver import DevServer
@@ -85,6 +86,15 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Iterator[None]:
         clock = steady_clock() if pyfuncitem.get_closest_marker("steady_clock") else nullcontext()
     with clock:
         return (yield)
+
+
+@pytest.fixture(autouse=True)
+def _only_possible_events() -> Iterator[None]:
+    """Fail a test in which a request meets an event that the table of `retry.py` does not allow in its state."""
+    yield
+    found = IMPOSSIBLE.copy()
+    IMPOSSIBLE.clear()
+    assert not found
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -22,6 +22,7 @@ from unittest.mock import patch
 import aiohttp
 
 import rqfast
+from rqfast.backends.rqlite.requests.retry import IMPOSSIBLE
 from rqfast.dispatch.producers.outgoing import Wait
 from tests.model.producers import LOGS, Producers
 from tests.support.network import EPOCH, FAULTS, PROXIES, Loop, Network
@@ -175,6 +176,8 @@ def play(scenario):
         stack.callback(network.close)
         loop.run_until_complete(_run(loop, network, scenario, result))
         gc.collect(0)
+    result.broken += [f"impossible: {event.name} in the state {known.name}" for known, event in IMPOSSIBLE]
+    IMPOSSIBLE.clear()
     for record in log.buffer:
         if (
             record.exc_info and not isinstance(record.exc_info[1], rqfast.RqfastError)

@@ -75,15 +75,15 @@ class Exchange:
     def seconds_still(self, batch: Batch) -> float:
         # Progress on the link extends the deadlines of the callers, which must not go on forever. So uploads stop
         # counting after too many copies. A download counts only for claims, because only they need long replies.
-        if self._state.times(Event.OPENED) > MAX_COPIES:
+        if self._state.copies_written > MAX_COPIES:
             return math.inf
-        reads_results = self._state.has_seen(Event.NUMBER_USED)
+        reads_results = self._state.is_number_used
         if (reads_results or self._copies.receiving()) and not any(map(_may_claim, batch.calls())):
             return math.inf
         return self._now() - (self._client.read_moved_at if reads_results else self._copies.moved_at())
 
     def stop_waiting(self) -> None:
-        if not self._state.has_seen(Event.ABANDONED):
+        if not self._state.is_abandoned:
             self._state.on(Event.ABANDONED)
             self._copies.hurry()
         self._hub.stop_waiting(self._lane.name)
@@ -152,14 +152,14 @@ class Exchange:
             raise OutcomeUnknown(
                 f"this call may have taken effect: its first request got no answer, the second was refused: {error}"
             ) from error
-        if admits_doubt or state.has_seen(Event.FAILED_IN_PART):
+        if admits_doubt or state.is_partly_applied:
             state.on(Event.NO_RESULT)
             return True
         state.on(Event.GIVEN_UP)
         if self._needs_line_objects and isinstance(error, SchemaError):
             # A restore has removed the objects of sql/queue/lines.sql. The next request creates them again.
             return False
-        return not (state.has_seen(Event.ABANDONED) and isinstance(error, Unavailable))
+        return not (state.is_abandoned and isinstance(error, Unavailable))
 
     async def _send_in_turn(self, batch: Batch) -> Reply | None:
         program = self._taken_over if self._window.is_first(self._flight) else await self._follow(batch)
@@ -201,7 +201,7 @@ class Exchange:
             # A pipelined copy cannot be answered before the request ahead of it. Do not count that wait as silence, or
             # a healthy request would be sent again.
             silence = max(0.0, time.monotonic() - flight.began_at)
-            if not self._state.has_seen(Event.ABANDONED):
+            if not self._state.is_abandoned:
                 self._expect_reply(self._now() - silence, flight.body)
             is_at_leader = self._copies.node == self._client.cluster.leader
             self._copies.begin_wait(self._now(), max(0.0, SILENCE_TIMEOUT - silence) if is_at_leader else 0.0)
@@ -380,18 +380,18 @@ class Exchange:
         state.on(Event.GIVEN_UP)
         if refusal is not None:
             raise refusal
-        if state.has_seen(Event.TOO_LARGE):
+        if state.is_too_large:
             if flight.body <= MIN_BODY or not batch.is_splittable:
                 raise too_large(self._node, flight.body)
             self._size.on_refused(batch.size, flight.body)
-        elif state.has_seen(Event.SLOW):
+        elif state.is_too_slow:
             self._size.on_slow(batch.size, flight.body)
         return None
 
     def _until_abandoned(self) -> Callable[[], float]:
         """Return a deadline that ends when no caller waits any more."""
         deadline = deadline_in(MAX_WAIT)
-        return lambda: -math.inf if self._state.has_seen(Event.ABANDONED) else deadline()
+        return lambda: -math.inf if self._state.is_abandoned else deadline()
 
     # -- its copies -----------------------------------------------------------------------------------------
 
@@ -419,7 +419,7 @@ class Exchange:
             # would see its predecessor as applied, and would be applied out of order.
             number += 1
             program = merge(lane.texts, [Request(lane.name, number)])
-        elif state.has_seen(Event.UNUSUAL):
+        elif state.needs_full_form:
             program = program.full_form()
         follows = None if after is None or after.state.is_applied else (after.lane, after.number)
         return lane.encode(program, number, follows)
@@ -481,7 +481,7 @@ class Exchange:
             self._window.on_no_result(self._flight)
         if result.kind in (ReplyKind.NOT_APPLIED, ReplyKind.UNKNOWN):
             self._error = result.text
-        return self._state.on(event_of(result))
+        return self._state.on_result(event_of(result))
 
 
 def _was_rolled_back(error: Exception) -> bool:

@@ -76,16 +76,22 @@ class Course(IntEnum):
     WITHDRAWN = auto()
 
 
+_UNDECIDED = Known.NOT_YET, Known.REFUSED, Known.PERHAPS
+
+
 class Rule(NamedTuple):
-    """The effects of an event. Without an `action`, the request waits for its open copies, or is sent again."""
+    """The effects of an event, and the states in which it can happen.
+
+    Only the result of a copy has an `action`. Without one, the request waits for its open copies, or is sent again.
+    """
 
     known: Mapping[Known, Known]
     course: Course = Course.SMOOTH
     action: Action | None = None
     copies: int = 0
+    only_in: tuple[Known, ...] = _UNDECIDED
 
 
-_UNDECIDED = Known.NOT_YET, Known.REFUSED, Known.PERHAPS
 _SAME: Mapping[Known, Known] = {}
 _REFUSED = {Known.NOT_YET: Known.REFUSED}
 _PERHAPS = dict.fromkeys(_UNDECIDED, Known.PERHAPS)
@@ -95,7 +101,7 @@ RULES: Mapping[Event, Rule] = {
     Event.OPENED: Rule(_SAME, copies=1),
     Event.CLOSED: Rule(_SAME, copies=-1),
     # A calling thread has opened the first copy itself, and the event loop continues. See loan.py.
-    Event.TAKEN_OVER: Rule(_SAME, copies=1),
+    Event.TAKEN_OVER: Rule(_SAME, copies=1, only_in=(Known.NOT_YET,)),
     # A copy was applied. Its rows say whether it was the request or an empty one.
     Event.ANSWERED: Rule(_PERHAPS, action=Action.TAKE_ROWS),
     Event.NUMBER_USED: Rule(_PERHAPS, Course.TROUBLED, Action.READ_RESULTS),
@@ -114,18 +120,18 @@ RULES: Mapping[Event, Rule] = {
     Event.FAILED: Rule(_SAME, Course.TROUBLED, Action.EXPLAIN),
     Event.FAILED_IN_PART: Rule(_SAME, Course.TROUBLED, Action.EXPLAIN),
     # A hub has returned the request, but the hub's own copy may still be applied.
-    Event.HUB_UNSURE: Rule(_PERHAPS),
+    Event.HUB_UNSURE: Rule(_PERHAPS, only_in=(Known.NOT_YET,)),
     # A copy has failed behind other requests. Its result waits until these have ended.
     Event.HELD_UP: Rule(_SAME, Course.TROUBLED),
     # The open copies are silent, so another one follows.
-    Event.SILENCE: Rule(_SAME, Course.TROUBLED, Action.SEND),
+    Event.SILENCE: Rule(_SAME, Course.TROUBLED),
     # A large request is due for another copy after a long time. That copy would only make a slow link slower, so the
     # request is withdrawn and split.
     Event.SLOW: Rule(_SAME, Course.WITHDRAWN),
-    # No caller waits any more.
-    Event.ABANDONED: Rule(_SAME, Course.WITHDRAWN),
+    # No caller waits any more. That can happen until the request has left the window.
+    Event.ABANDONED: Rule(_SAME, Course.WITHDRAWN, only_in=tuple(Known)),
     # The reply to an applied copy lacks its results.
-    Event.ROWS_MISSING: Rule(_PERHAPS, Course.TROUBLED, Action.READ_RESULTS),
+    Event.ROWS_MISSING: Rule(_SAME, Course.TROUBLED, only_in=(Known.PERHAPS,)),
     # A table is missing. Even if the network has doubled a refused copy, the double cannot succeed either.
     Event.TABLES_MISSING: Rule({Known.REFUSED: Known.NOT_YET}),
     # A copy was rolled back, and other requests follow it. If the network has doubled the copy and the double
@@ -134,10 +140,14 @@ RULES: Mapping[Event, Rule] = {
     # The reason for a rollback is known, but may pass. The request is withdrawn before its callers get the error, or a
     # late copy could still succeed.
     Event.ROLLED_BACK: Rule(_SAME, Course.WITHDRAWN),
-    Event.RESULTS: Rule(dict.fromkeys(_UNDECIDED, Known.APPLIED)),
+    # The results have come from a hub, with the answer to a copy, or by a read.
+    Event.RESULTS: Rule(dict.fromkeys(_UNDECIDED, Known.APPLIED), only_in=(Known.NOT_YET, Known.PERHAPS)),
     # No copy is left, an empty one has taken the number, or the request that it follows was given up.
-    Event.GIVEN_UP: Rule(dict.fromkeys(_UNDECIDED, Known.NEVER)),
+    Event.GIVEN_UP: Rule(dict.fromkeys(_UNDECIDED, Known.NEVER), only_in=(*_UNDECIDED, Known.NEVER)),
 }
+
+# The events that have happened in a state that `RULES` does not allow. The request continues, and the tests fail.
+IMPOSSIBLE: set[tuple[Known, Event]] = set()
 
 _EVENTS = {
     ReplyKind.APPLIED: Event.ANSWERED,
@@ -157,29 +167,55 @@ def event_of(result: SendResult) -> Event:
     return Event.FAILED_IN_PART if result.is_partial else _EVENTS[result.kind]
 
 
+class _After:
+    """A property of a request that is True once this event has happened."""
+
+    def __init__(self, event: Event) -> None:
+        self._event = event
+
+    def __get__(self, state: RequestState, _: object) -> bool:
+        return self._event in state._events
+
+
 class RequestState:
     """The state of one request. Only `on` changes it."""
 
-    __slots__ = ("_course", "_events", "_known", "_open")
+    __slots__ = ("_course", "_events", "_known", "_open", "_written")
+
+    is_abandoned = _After(Event.ABANDONED)
+    is_number_used = _After(Event.NUMBER_USED)
+    is_partly_applied = _After(Event.FAILED_IN_PART)
+    is_too_large = _After(Event.TOO_LARGE)
+    is_too_slow = _After(Event.SLOW)
+    needs_full_form = _After(Event.UNUSUAL)
+    was_early = _After(Event.EARLY)
+    was_silent = _After(Event.SILENCE)
 
     def __init__(self) -> None:
-        self._known, self._course, self._open = Known.NOT_YET, Course.SMOOTH, 0
-        self._events: dict[Event, int] = {}
+        self._known, self._course, self._open, self._written = Known.NOT_YET, Course.SMOOTH, 0, 0
+        self._events: set[Event] = set()
 
-    def on(self, event: Event) -> Action:
-        """Apply the rule of an event, and return what to do next."""
-        known, course, action, copies = RULES[event]
-        self._events[event] = self._events.get(event, 0) + 1
+    def on(self, event: Event) -> None:
+        """Apply the rule of an event."""
+        known, course, _, copies, only_in = RULES[event]
+        self._open += copies
+        if self._known not in only_in or self._open < 0:
+            IMPOSSIBLE.add((self._known, event))
+        self._events.add(event)
+        self._written += event is Event.OPENED
         self._known = known.get(self._known, self._known)
         self._course = max(self._course, course)
-        self._open += copies
-        return action or (Action.WAIT if self._open else Action.GIVE_UP if self.needs_no_copy else Action.SEND)
 
-    def has_seen(self, event: Event) -> bool:
-        return event in self._events
+    def on_result(self, event: Event) -> Action:
+        """Apply the rule for the result of a copy, and return what to do next."""
+        self.on(event)
+        usual = Action.WAIT if self._open else Action.GIVE_UP if self.needs_no_copy else Action.SEND
+        return RULES[event].action or usual
 
-    def times(self, event: Event) -> int:
-        return self._events.get(event, 0)
+    @property
+    def copies_written(self) -> int:
+        """How many copies the event loop has written so far."""
+        return self._written
 
     @property
     def is_applied(self) -> bool:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from .link import LARGE, Link
-from .retry import Event, RequestState
+from .retry import RequestState
 
 # Nothing more is sent behind a request that is late by this many seconds. In an outage, an unsent call fails with
 # `Unavailable`, but a sent one with `OutcomeUnknown`.
@@ -135,7 +135,7 @@ class Window:
             self._learn(flight, now)
         # If a pipelined copy stayed silent and never got a reply, blame a proxy. A node that has only stalled, as for a
         # snapshot, answers that copy too.
-        if flight.state.has_seen(Event.SILENCE) and flight.is_piped and not flight.post.is_answered:
+        if flight.state.was_silent and flight.is_piped and not flight.post.is_answered:
             self.link.on_dropped()
         self._flights.remove(flight)
         has_failed = flight.is_followed and not flight.state.is_applied
@@ -148,8 +148,7 @@ class Window:
 
     def _learn(self, flight: Flight, now: float) -> None:
         after = flight.after
-        was_early = flight.state.has_seen(Event.EARLY)
-        if was_early and after is not None and not (after.state.has_seen(Event.EARLY) or after.state.is_troubled):
+        if flight.state.was_early and after is not None and not (after.state.was_early or after.state.is_troubled):
             self.link.on_overtaken(after.body)
         if flight.sent_at <= now and not flight.state.is_troubled:
             self.link.on_reply(
