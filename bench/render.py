@@ -6,7 +6,6 @@ A quick run, or one of only some benchmarks, writes them to build/preview instea
 from __future__ import annotations
 
 import argparse
-import re
 from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
 from pathlib import Path
@@ -52,13 +51,10 @@ GROUPS = {
     "idle": "Waiting for messages",
     "sizing": "Disk, memory and failover",
     "core": "Client CPU",
-    "harel": "harel on rqfast",
-    "depth": "Depth of the queue",
-    "parked": "Behind groups that cannot be claimed",
 }
 # The first table lacks the programs of these groups, so their rows show a rate. Other comparisons of rates repeat an
 # ordinary program with another load, and show only their ratio.
-OWN_RATES = ("runs", "import", "tables", "own statements", "harel")
+OWN_RATES = ("runs", "import", "tables", "own statements")
 # The time of a call repeats the rate of a loop of such calls.
 ONLY_RATIOS = ("latency",)
 NOTES = {
@@ -75,10 +71,6 @@ NOTES = {
 }
 # The runs of bench/disk.py take as long as all others together, so their results are kept as text.
 NODE_DISK = (PAGES / "disk.md").read_text(encoding="utf-8").strip()
-# The axes of each kind of chart, and the factor for its values.
-CHARTS = {
-    "claim_seconds": ("messages in the queue", "median time of a claim, ms", 1e3),
-}
 
 
 def write(results: Results, root: Path) -> None:
@@ -117,7 +109,7 @@ def write(results: Results, root: Path) -> None:
         root / "docs" / "internals" / "measurements.md",
         distance=rates,
         live=by_round_trip("load", live),
-        sections="\n\n".join(filter(None, sections(results, others, folder))),
+        sections="\n\n".join(filter(None, sections(others))),
     )
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     speed = headline(programs, ours, peers)
@@ -258,7 +250,7 @@ def name_of(row: Row) -> str:
     return row.against.partition(" (")[0] if row.group == "peers" else f"the {row.against}"
 
 
-def sections(results: Results, rows: list[Row], folder: Path) -> Iterator[str]:
+def sections(rows: list[Row]) -> Iterator[str]:
     """Yield the headings, paragraphs and tables after the ordinary programs."""
     groups_of: dict[str, list[str]] = {}
     measured = dict.fromkeys(row.group for row in rows if row.group != "programs")
@@ -270,8 +262,6 @@ def sections(results: Results, rows: list[Row], folder: Path) -> Iterator[str]:
         yield f"## {heading}"
         yield "\n".join(NOTES[group] for group in groups if group in NOTES)
         yield by_place(["work", "against"] if any(row.against for row in shown) else ["work"], shown, figure)
-        for group in groups:
-            yield from draw(results, group, folder)
         if "sizing" in groups:
             yield NODE_DISK
     yield from costs([row for row in rows if row.group == "programs" and row.server == "1 node"])
@@ -302,17 +292,6 @@ def table(heading: list[str], rows: Iterable[list[str]]) -> str:
     """Return a Markdown table."""
     first, *rest = ("| " + " | ".join(cell.replace("|", "\\|") for cell in row) + " |" for row in (heading, *rows))
     return "\n".join([first, "|" + "---|" * len(heading), *rest])
-
-
-def draw(results: Results, group: str, folder: Path) -> Iterator[str]:
-    """Draw a group's charts and yield their Markdown. Only the sweeps of `--full` have any."""
-    for data in results.benchmarks.values():
-        for key, (x, y, scale) in CHARTS.items():
-            if key in data and data["rows"][0]["group"] == group:
-                place = data["rows"][0]["server"]
-                title, file = f"{group}, {place}", re.sub(r"\W+", "-", f"{group} {place}") + ".svg"
-                charts.curves(folder / file, title, x, y, data[key], scale)
-                yield f"![{title}](../{folder.name}/{file})"
 
 
 if __name__ == "__main__":

@@ -35,11 +35,6 @@ TOP = 92
 PLOT, AXIS = 230, 52
 SIDES = ("ours", "theirs")
 
-COLOURS = {"rqfast": "#1f5fa8", "httpx": "#7a7a7a"}
-MARKS = {"rqfast": "o", "httpx": "^"}
-NAMES = {"rqfast": "rqfast", "httpx": "pure-Python transport (httpx)"}
-
-Curve = Mapping[str, float]
 # The rates of all rounds at each position, for the line with dots ("ours") and for that with rings ("theirs").
 Panel = Mapping[str, Mapping[float, Sequence[float]]]
 
@@ -197,25 +192,3 @@ def _text(x: int, y: int, text: str, kind: str = "label") -> str:
 def _dot(x: int, y: int, side: str) -> str:
     # The ring is larger, so that both show when the rates are equal.
     return f'<circle class="{side}" cx="{x}" cy="{y}" r="{4.5 if side == "ours" else 6}"/>'
-
-
-def curves(path: Path, title: str, x: str, y: str, data: Mapping[str, Curve], scale: float = 1.0) -> None:
-    """Draw a line per side on logarithmic axes."""
-    # Only the sweeps of --full need matplotlib. The tests of the page run without it.
-    import matplotlib
-
-    matplotlib.use("svg")
-    import matplotlib.pyplot as plt
-
-    # Make the same data give the same bytes.
-    matplotlib.rcParams["svg.hashsalt"] = "rqfast"
-    figure, axes = plt.subplots(figsize=(7, 4.2))
-    for side, curve in data.items():
-        points = sorted((float(at), value * scale) for at, value in curve.items())
-        axes.plot(*zip(*points, strict=True), marker=MARKS[side], color=COLOURS[side], label=NAMES[side])
-    axes.set(title=title, xlabel=x, ylabel=y, xscale="log", yscale="log")
-    axes.grid(True, which="major", alpha=0.3)
-    axes.legend(frameon=False)
-    figure.tight_layout()
-    figure.savefig(path, metadata={"Date": None})
-    plt.close(figure)

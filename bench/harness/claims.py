@@ -2,50 +2,17 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from itertools import zip_longest
-from typing import Any
 
 from .measure import quantile
 from .ratio import Ratio
 from .report import Report, Row
 from .rounds import schedule
-from .workload import VISIBILITY
 
 WARM = 10
 MS = 1e3
 BLOCKS, MAX_BLOCK = 5, 60
-
-
-async def claims_in_turn(
-    transports: Sequence[Any],
-    count: int,
-    *,
-    min_priority: int = 0,
-    warm: bool = True,
-    beside: Callable[[], Awaitable[None]] | None = None,
-) -> list[list[float]]:
-    """Return the seconds that each claim took on each transport. Acks are not timed.
-
-    `beside` runs once per round. Its times come last.
-    """
-    times: list[list[float]] = [[] for _ in transports]
-    others: list[float] = []
-    for n in range(-WARM if warm else 0, count):
-        turn = list(zip(transports, times, strict=True))
-        for transport, taken in turn if n % 2 else turn[::-1]:
-            start = time.perf_counter()
-            lease = await transport.claim("w", VISIBILITY, min_priority)
-            if n >= 0:
-                taken.append(time.perf_counter() - start)
-            assert lease is not None, "a claim found nothing"
-            await transport.ack(lease)
-        if beside is not None:
-            start = time.perf_counter()
-            await beside()
-            others.append(time.perf_counter() - start)
-    return times if beside is None else [*times, others]
 
 
 def repeated(run: Callable[[], list[list[float]]]) -> list[list[float]]:
@@ -85,18 +52,11 @@ def add_claims(
     theirs: Sequence[float],
     *,
     goal: float | None = 1.5,
-    longest: float | None = None,
-    beside: Sequence[float] = (),
 ) -> None:
-    """Add a row for the medians. With `longest` (a goal in ms), add one for the longest claim, next to the longest of
-    `theirs` and of the plain inserts in `beside`."""
+    """Add a row for the medians."""
     extra = {f"p{p}_ms": round(quantile(ours, p / 100) * MS, 3) for p in (50, 99)} | {
         "max_ms": round(max(ours) * MS, 3)
     }
     report.data[what] = extra
     row = Row(group, server, what, against, "ms", blocks_of(ours), blocks_of(theirs), goal, at_most=True, extra=extra)
     report.add(row)
-    if longest is not None:
-        other = f"{against}: {max(theirs) * MS:.1f} ms; INSERT of one row: {max(beside) * MS:.1f} ms"
-        what = f"{what}: longest single claim"
-        report.add(Row(group, server, what, other, "ms", [max(ours) * MS], [], longest, at_most=True))
