@@ -153,7 +153,8 @@ def test_rows_that_the_dev_server_keeps_are_read_again(
 SPOILT: dict[str, Change] = {
     "no rows": without_rows(lambda nth, count: True),
     "no results": lambda body: b'{"results":[]}',
-    "one result": lambda body: json.dumps({"results": json.loads(body)["results"][:1]}).encode(),
+    # The first of several results, or none if the read has only one.
+    "one result": lambda body: json.dumps({"results": json.loads(body)["results"][:-1][:1]}).encode(),
     "garbage": lambda body: b"garbage",
 }
 
@@ -163,9 +164,13 @@ def answers_after_a_spoilt_read(q: QueueUnderTest, proxy: Proxy, call: Call, spo
     view = q.open()
     state = call.prepare(view)
     lost = proxy.cut_after(is_write)
-    spoilt = proxy.rewrite(spoil, is_certain_read, count=2)
+    replies: list[bytes] = []
+    spoilt = proxy.rewrite(lambda body: replies.append(body) or spoil(body), is_certain_read, count=2)
     answer = call.make(view, state)
     assert lost.hits
+    # The error of this call already says which ack was lost. So its second copy needs no read.
+    assert bool(replies) == (call.name != "refused ack with statements")
+    assert all(spoil(body) != json.dumps(json.loads(body)).encode() for body in replies)
     spoilt.remove()
     call.check(q, view, state, answer)
 
