@@ -19,6 +19,7 @@ NOT_QUICK = {
     "simulation": "each test starts a process that plays minutes or hours",
     "typing": "each test starts a type checker",
 }
+PARTS = ("-p", "tests.support.parts")
 SAMPLE = """
 import pytest
 
@@ -32,9 +33,13 @@ def test_sample(backend, mode, fault): ...
 
 def collect(folder: Path, *arguments: str, rqlited: str = sys.executable) -> subprocess.CompletedProcess[str]:
     """List the tests of a normal run. None of them runs, so any program can stand for the server."""
+    return run_pytest(folder, "--collect-only", *arguments, rqlited=rqlited)
+
+
+def run_pytest(folder: Path, *arguments: str, rqlited: str = "") -> subprocess.CompletedProcess[str]:
     path = os.pathsep.join([str(ROOT), *filter(None, [os.environ.get("PYTHONPATH")])])
     return subprocess.run(
-        [sys.executable, "-m", "pytest", "--collect-only", "-q", "-pno:cacheprovider", "-pno:randomly", *arguments],
+        [sys.executable, "-m", "pytest", "-q", "-pno:cacheprovider", "-pno:randomly", *arguments],
         env=os.environ | {"RQFAST_ALL_TESTS": "", "RQFAST_RQLITED": rqlited, "PYTHONPATH": path},
         cwd=folder,
         capture_output=True,
@@ -75,6 +80,39 @@ def test_the_quick_tier_has_the_rules_of_order_on_a_real_node() -> None:
     module = "tests/contract/test_order.py"
     on_node = re.findall(r"::(\w+)\[one node", collect(ROOT, "-m", "quick", module).stdout)
     assert set(on_node) == set(re.findall(r"^def (test_\w+)", (ROOT / module).read_text("utf-8"), re.MULTILINE))
+
+
+@pytest.mark.slow
+def test_the_parts_add_up_to_the_whole() -> None:
+    def ids(*arguments: str) -> list[str]:
+        done = collect(ROOT, "tests/contract", *arguments)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return [line for line in done.stdout.splitlines() if "::" in line]
+
+    whole, parts = ids(), [ids(*PARTS, f"--part={n}/3") for n in (1, 2, 3)]
+    assert sorted(test for part in parts for test in part) == sorted(whole)
+    assert all(len(part) > len(whole) / 4 for part in parts)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("part", ["0/3", "4/3", "3"])
+def test_a_part_that_does_not_exist_is_an_error(tmp_path: Path, part: str) -> None:
+    done = collect(tmp_path, *PARTS, f"--part={part}")
+    assert done.returncode == pytest.ExitCode.USAGE_ERROR and f"like 2/3, got '{part}'" in done.stderr
+
+
+@pytest.mark.slow
+def test_a_run_shows_the_time_of_each_folder(tmp_path: Path) -> None:
+    for folder, seconds in (("cheap", 0), ("dear", 0.05)):
+        (tmp_path / folder).mkdir()
+        text = f"import time\ndef test_a(): time.sleep({seconds})\ndef test_b(): ..."
+        (tmp_path / folder / f"test_{folder}.py").write_text(text, encoding="utf-8")
+    done = run_pytest(tmp_path, *PARTS, "-n", "1", "--rootdir=.")
+    rows = re.findall(r"^ *\d+ s +(\d+)% +2 tests  (\w+)$", done.stdout, re.MULTILINE)
+    assert {folder for _, folder in rows} == {"cheap", "dear"} and int(rows[0][0]) >= int(rows[1][0])
+    assert abs(sum(int(share) for share, _ in rows) - 100) <= 1 and "4 passed" in done.stdout.splitlines()[-1]
+    # No test is in this part.
+    assert run_pytest(tmp_path, *PARTS, "--part=1/1000000", "--rootdir=.").returncode == 0
 
 
 def test_each_module_that_a_wheel_runs_exists() -> None:
