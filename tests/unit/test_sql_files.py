@@ -126,7 +126,10 @@ def test_an_operation_lists_statements_that_exist() -> None:
 
 
 def test_the_core_and_the_sql_have_the_same_fields() -> None:
-    assert tuple(re.findall(r'\{x\}"?(\w+)', FILES.blocks("", "fragment")["fields"].text)) == FIELDS
+    first, fields = (FILES.blocks("", "fragment")[name].text for name in ("first_fields", "fields"))
+    assert tuple(re.findall(r'\{x\}"?(\w+)', first + fields)) == FIELDS
+    # Released clients know the positions behind these two lists.
+    assert first.count(",") == FILES.blocks("", "fragment")["small_fields"].text.count(",") == 6
     assert ROWS["ack"][:3] == ROWS["settle"][:3] == ROWS["lease"]
 
 

@@ -124,9 +124,10 @@ PARAMETERS = {
 
 cdef Py_ssize_t BOUNDS = PARAMETERS["claim_indexed"].index("bounds")
 
-# The stored fields of a message, in the order in which all reads return them (the fragment `fields`).
+# The stored fields of a message, in the order in which the reads of operators return them (the fragment `fields`).
 FIELDS = ("seq", "group_id", "event", "rank", "headers", "published_at", "key")
 
+# The positions in a claimed row. It begins with the fragment first_fields. Hubs pass it on, so a new field goes at its very end.
 cdef enum:
     SEQ, GROUP_ID, EVENT, RANK, HEADERS, PUBLISHED_AT, KEY
     # A claim also returns these (the fragment `claimed`). Hubs of earlier releases omit the last one.

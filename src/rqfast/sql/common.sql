@@ -64,10 +64,15 @@ coalesce((SELECT seq FROM sqlite_sequence WHERE name='{messages_raw}'),0)
 -- What this request has saved in the column {x} of its lane.
 (SELECT {x} FROM {lane} WHERE lane=:lane)
 
--- fragment: fields
--- What is stored of each message, in the order of `FIELDS` in core/requests/wire.pxi. {x} is the table, with a dot.
+-- fragment: first_fields
+-- The fields with which new and claimed rows begin. {x} is the table, with a dot. Never add to them, because released
+-- clients know the positions behind them, in the rows of hubs and in the view {offered}.
 -- ("key" is quoted, or rqlite v8 would not recognize RETURNING.)
 {x}seq,{x}group_id,{x}event,{x}rank,{x}headers,{x}published_at,{x}"key"
+
+-- fragment: fields
+-- All that is copied and shown of each message, in the order of `FIELDS` in core/requests/wire.pxi. Add new ones here.
+{first_fields({x})}
 
 -- fragment: head
 -- The first message of group g in claim order, as k.

@@ -72,7 +72,7 @@ WHERE {run_options}->>'priority'>0 AND json_array_length(j.value,'$[{timer.runs}
 ON CONFLICT(group_id) DO UPDATE SET priority=excluded.priority
 
 -- name: timer_publish
-INSERT INTO {messages}({fields()},due,expires)
+INSERT INTO {messages}({first_fields()},due,expires)
 SELECT NULL,s.group_id,s.event,0,r.value->>{timer_run.headers},{t},NULL
     ,r.value->>{timer_run.time}  -- A run is due at its own time, so it comes before later messages of its group.
     ,(r.value->>{timer_run.time})+({run_options}->>'expires')

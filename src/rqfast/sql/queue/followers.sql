@@ -107,7 +107,7 @@ CROSS JOIN {groups} g INDEXED BY {g_key} ON g.group_id=m.group_id AND token GLOB
 -- name: run_read
 -- parameters: token
 -- The messages of the runs of a claim, read after a lost reply. A run is missing if its group was claimed from again.
-{run_rows({fields(m.)})}
+{run_rows({first_fields(m.)})}
 
 -- name: run_read_bare
 -- parameters: token
