@@ -127,12 +127,12 @@ def test_a_leader_that_only_its_followers_reach(
     leader.clear()
     leader.up()
     seen = len(leader.seen())
-    for n in range(100):
-        works(before, f"again {n}")
-        if len(leader.seen()) > seen:
-            break
-    else:
-        raise AssertionError("100 messages, and none went to the leader itself")
+
+    def reaches_leader() -> bool:
+        works(before, "again")
+        return len(leader.seen()) > seen
+
+    wait_until("the client to send requests to the leader itself", reaches_leader, every=0.1)
     assert rows(q) == []
 
 
