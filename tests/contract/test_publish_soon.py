@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import rqfast
+from tests.support.cluster import wait_until
 from tests.support.script import run_python
 from tests.support.views import Queue, run_async
 
@@ -210,13 +211,14 @@ def test_waiting_in_a_callback_is_refused(q: Queue) -> None:
             told.append(error)
         done.set()
 
-    for _ in range(20):
+    def is_refused() -> bool:
+        # If the message is already published, the callback runs in this thread, which may wait.
+        done.clear()
         view.publish_soon("g", 1).add_done_callback(callback)
         assert done.wait(WAIT), "the callback"
-        if told:
-            break
-        # The message was already published, so the callback ran in this thread, which may wait.
-        done.clear()
+        return bool(told)
+
+    wait_until("a callback in another thread to be refused", is_refused, WAIT, every=0)
     assert len(told) == 1
     view.flush()
 
