@@ -13,6 +13,7 @@ from tests.support.cluster import wait_until
 
 PROGRAM = [sys.executable, str(Path(__file__).parents[2] / "examples" / "pipeline.py")]
 ROWS = 100_000
+FOREVER = "SELECT (WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n)"
 
 
 @pytest.mark.slow
@@ -22,21 +23,28 @@ def test_the_pipeline_survives_kills(tmp_path):
     def run(*arguments):
         return subprocess.run([*PROGRAM, *arguments], capture_output=True, text=True, check=True)
 
-    def kill(has_begun, *arguments):
+    def execute(statement):
+        with closing(sqlite3.connect(url, timeout=60, isolation_level=None)) as connection:
+            connection.execute(statement)
+
+    def kill(has_begun, last_change, *arguments):
+        # The program hangs at the last message, so that it cannot finish before the kill.
+        execute(f"CREATE TRIGGER hang AFTER {last_change} BEGIN {FOREVER}; END")
         with subprocess.Popen([*PROGRAM, *arguments], stderr=subprocess.DEVNULL) as process:
             try:
                 wait_until("its first commit", has_begun, timeout=60)
             finally:
                 process.kill()
+        execute("DROP TRIGGER hang")
 
     run("sample", file, str(ROWS))
     with rqfast.connect(url) as queue:
-        kill(queue.imports, "load", file, url)
+        kill(queue.imports, f"INSERT ON messages WHEN NEW.seq={ROWS}", "load", file, url)
         stored = queue.stats().messages
         assert 0 < stored < ROWS
         ran = run("load", file, url)
         assert ran.stdout == f"published {ROWS - stored} new rows\n" and f"{ROWS}/{ROWS}" in ran.stderr
-        kill(lambda: queue.stats().messages < ROWS, "store", url)
+        kill(lambda: queue.stats().messages < ROWS, f"DELETE ON messages WHEN OLD.seq={ROWS}", "store", url)
         assert queue.stats().messages > 0
         assert run("store", url).stdout == f"the table has {ROWS} orders\n"
     with closing(sqlite3.connect(url)) as connection:
