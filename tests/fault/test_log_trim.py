@@ -24,7 +24,7 @@ MB = 1_000_000
 LARGE = 170
 EVENT = "x" * 100_000
 # The nodes take no snapshots of their own, which would make the counts depend on the time.
-FLAGS = ["-raft-snap-int", "1h", "-raft-leader-lease-timeout", "1s"]
+FLAGS = ["-raft-snap-int", "1h"]
 
 
 def connect(url, **options):
@@ -76,7 +76,7 @@ def node(single):
 
 @pytest.fixture
 def three():
-    with Cluster(3, args=FLAGS) as cluster:
+    with Cluster(3, args=[*FLAGS, "-raft-leader-lease-timeout", "1s"]) as cluster:
         yield cluster
 
 

@@ -23,6 +23,7 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar
@@ -36,6 +37,8 @@ Advertise = Callable[[int, int], list[str]]
 START_SECONDS = 60.0
 MEMORY_BYTES = 6 << 30  # address space, so that a faulty server cannot use up the machine's memory
 NO_SERVER = "no rqlited: put it on PATH or name it in RQFAST_RQLITED"
+# By default, a new node waits for one or two seconds before it elects itself. Without peers, it cannot lose the lead.
+QUICK_ELECTION = {f"-raft-{name}-timeout": "100ms" for name in ("heartbeat", "election", "leader-lease")}
 
 # Runs as its own small program, so that no Python code runs between fork and exec of a process with threads.
 _LAUNCH = """
@@ -134,7 +137,10 @@ def make_certificate(folder: Path) -> tuple[Path, Path] | None:
 
 
 class Node:
-    """A rqlited with its own folder. `start()` returns when the node is ready and knows a leader."""
+    """A rqlited with its own folder. `start()` returns when the node is ready and knows a leader.
+
+    With `is_alone`, no other node may join it. Its first start is then faster, unless `args` has a Raft timeout.
+    """
 
     def __init__(
         self,
@@ -147,12 +153,13 @@ class Node:
         binary: str | None = None,
         advertise: Advertise | None = None,
         memory: int = MEMORY_BYTES,
+        is_alone: bool = False,
     ) -> None:
         found = binary or find_rqlited()
         if found is None:
             raise ServerError(NO_SERVER)
         self.binary, self.node_id, self.auth, self.tls, self.memory = found, node_id, auth, tls, memory
-        self.args, self._advertise = list(args), advertise
+        self.args, self._advertise, self._is_alone = list(args), advertise, is_alone
         self.folder = Path(tempfile.mkdtemp(prefix=f"rqfast-node-{node_id}-"))
         self.log = self.folder / "log"
         self.http_port = self.raft_port = 0
@@ -251,6 +258,9 @@ class Node:
         command += ["-raft-addr", f"127.0.0.1:{self.raft_port}", *self.args]
         if self._advertise:
             command += self._advertise(self.http_port, self.raft_port)
+        # After a restart, clients must meet a node that has no leader for as long as usual.
+        if self._is_alone and not self._has_state and QUICK_ELECTION.keys().isdisjoint(self.args):
+            command += [f"{flag}={value}" for flag, value in QUICK_ELECTION.items()]
         if self._join and not self._has_state:
             command += ["-join", ",".join(self._join), "-join-interval", "250ms", "-join-attempts", "100"]
         if self.tls:
@@ -364,11 +374,10 @@ class Cluster:
         self.auth = auth
         self.nodes: list[Node] = []
         self._leader: Node | None = None
+        new_node = partial(Node, args=args, auth=auth, tls=tls, client=client, binary=binary, advertise=advertise)
         try:
             for number in range(1, n + 1):
-                self.nodes.append(
-                    Node(str(number), args=args, auth=auth, tls=tls, client=client, binary=binary, advertise=advertise)
-                )
+                self.nodes.append(new_node(str(number), is_alone=n == 1))
             first, *others = self.nodes
             first.start()
             for node in others:
