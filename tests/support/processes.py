@@ -17,11 +17,13 @@ from rqfast.backends.hub import connection as hub_connection
 
 
 def _context() -> Any:
-    """Fork processes from a server that has imported rqfast. Each of them would need half a second for that."""
+    """Fork processes from a server that has imported rqfast and pytest. Each would need half a second for that."""
     if "forkserver" not in multiprocessing.get_all_start_methods():
         return multiprocessing.get_context("spawn")
     context = multiprocessing.get_context("forkserver")
-    context.set_forkserver_preload(["aiohttp", "tests.fault.recorded", "tests.subscriptions.children"])
+    context.set_forkserver_preload(
+        ["pytest", "rqfast.backends.rqlite.backend", "tests.fault.recorded", "tests.subscriptions.children"]
+    )
     return context
 
 
