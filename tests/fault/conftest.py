@@ -9,10 +9,29 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.fault.queues import FaultyQueue, faulty_queue, repair
+from tests.fault.queues import FaultyQueue, ReusedQueue, faulty_queue, repair
 from tests.fault.recorded import Crew
 from tests.support.cluster import Cluster
 from tests.support.devserver import DevCluster, DevServer
+
+
+@pytest.fixture(scope="module")
+def reused_queues() -> Iterator[dict[Cluster, ReusedQueue]]:
+    """With this fixture, `q` and `one` exist before they are opened. They are as empty as new queues."""
+    queues: dict[Cluster, ReusedQueue] = {}
+    yield queues
+    for queue in queues.values():
+        queue.remove()
+
+
+def reused_on(cluster: Cluster, request: pytest.FixtureRequest) -> ReusedQueue | None:
+    """Return the module's queue on this cluster, if the test uses `reused_queues`."""
+    if "reused_queues" not in request.fixturenames:
+        return None
+    queues: dict[Cluster, ReusedQueue] = request.getfixturevalue("reused_queues")
+    if cluster not in queues:
+        queues[cluster] = ReusedQueue(cluster)
+    return queues[cluster]
 
 
 @pytest.fixture(
@@ -25,14 +44,15 @@ from tests.support.devserver import DevCluster, DevServer
 def q(request: pytest.FixtureRequest) -> Iterator[FaultyQueue]:
     """A queue behind proxies on the session's servers, for network faults only."""
     engine, colour = request.param
-    with faulty_queue(engine, colour, request.getfixturevalue(engine.replace(" ", "_"))) as q:
+    cluster = request.getfixturevalue(engine.replace(" ", "_"))
+    with faulty_queue(engine, colour, cluster, reused_on(cluster, request)) as q:
         yield q
 
 
 @pytest.fixture
-def one(one_node: Cluster) -> Iterator[FaultyQueue]:
+def one(request: pytest.FixtureRequest, one_node: Cluster) -> Iterator[FaultyQueue]:
     """The same on one node, async only, for tests that do not depend on the backend."""
-    with faulty_queue("one node", "async", one_node) as q:
+    with faulty_queue("one node", "async", one_node, reused_on(one_node, request)) as q:
         yield q
 
 

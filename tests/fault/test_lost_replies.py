@@ -35,6 +35,13 @@ LOSE: dict[str, Callable[[Proxy, int, int], Rule]] = {
 }
 each_loss = pytest.mark.parametrize("lose", [pytest.param(LOSE[name], id=name) for name in LOSE])
 each_call = pytest.mark.parametrize("call", EACH)
+reuses_queues = pytest.mark.usefixtures("reused_queues")
+
+
+@pytest.fixture
+def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let clients repeat a failed request sooner."""
+    monkeypatch.setattr("rqfast.backends.rqlite.requests.exchange.FIRST_PAUSE", 0.001)
 
 
 def lose_each_in_turn(q: FaultyQueue, view: View, call: Call, lose: Callable[[int], Rule]) -> int:
@@ -53,6 +60,7 @@ def lose_each_in_turn(q: FaultyQueue, view: View, call: Call, lose: Callable[[in
 
 @each_loss
 @each_call
+@reuses_queues
 def test_each_request_of_a_call_lost_once(q: FaultyQueue, call: Call, lose: Callable[[Proxy, int, int], Rule]) -> None:
     view, proxy = q.open(), q.proxy
     assert lose_each_in_turn(q, view, call, lambda nth: lose(proxy, nth, 1)) >= 1
@@ -60,12 +68,15 @@ def test_each_request_of_a_call_lost_once(q: FaultyQueue, call: Call, lose: Call
 
 @each_loss
 @each_call
+@reuses_queues
+@pytest.mark.usefixtures("short_pauses")
 def test_a_request_lost_three_times(one: FaultyQueue, call: Call, lose: Callable[[Proxy, int, int], Rule]) -> None:
     view, proxy = one.open(), one.proxy
     assert lose_each_in_turn(one, view, call, lambda nth: lose(proxy, nth, 3)) >= 1
 
 
 @each_call
+@reuses_queues
 def test_a_late_first_copy_is_refused(q: FaultyQueue, call: Call) -> None:
     """The first copy of a request arrives after the second was answered. It changes nothing."""
     view = q.open()
@@ -105,6 +116,7 @@ def test_a_late_first_copy_is_refused(q: FaultyQueue, call: Call) -> None:
     ids=lambda value: str(value)[:40] if isinstance(value, bytes) else str(value),
 )
 @pytest.mark.parametrize("call", [each for each in EACH if each.id in ("publish", "claim", "ack", "extend")])
+@reuses_queues
 def test_an_answer_that_tells_nothing(one: FaultyQueue, call: Call, status: int, body: bytes, delivered: bool) -> None:
     view = one.open()
     state = call.prepare(view)
@@ -127,6 +139,8 @@ def test_an_answer_that_tells_nothing(one: FaultyQueue, call: Call, status: int,
     ids=lambda value: str(value)[:50] if isinstance(value, bytes) else str(value),
 )
 @each_call
+@reuses_queues
+@pytest.mark.usefixtures("short_pauses")
 def test_an_answer_that_says_not_applied(one: FaultyQueue, call: Call, status: int, body: bytes) -> None:
     view = one.open()
     state = call.prepare(view)
@@ -229,6 +243,7 @@ def test_a_copy_that_was_given_up_lands_never(q: FaultyQueue) -> None:
 
 
 @each_call
+@reuses_queues
 def test_unavailable_where_no_node_listens_and_usable_afterwards(q: FaultyQueue, call: Call) -> None:
     view = q.open(timeout=1.0)
     # Use a long timeout: three busy nodes may need a second to commit.
