@@ -34,9 +34,14 @@ def default_q(request: pytest.FixtureRequest) -> Iterator[Queue]:
     yield from queue_of(request, *request.param, None)
 
 
-def look(q: Queue, *, repair: bool = False, wait: float = 20) -> Report:
+def look(q: Queue, *, repair: bool = False, wait: float = 20, is_busy: bool = False) -> Report:
     where = parse_database_url(q.url)
-    return asyncio.run(verify(where, queue=q.queue or "", repair=repair, wait=wait))
+    with pytest.MonkeyPatch.context() as patch:
+        if not is_busy:
+            # These pauses let other clients finish their writes. Without such clients, they only take time.
+            patch.setattr("rqfast.verify.derived_data.INTERVAL", 0)
+            patch.setattr("rqfast.verify.nodes.POLL_INTERVAL", 0.005)
+        return asyncio.run(verify(where, queue=q.queue or "", repair=repair, wait=wait))
 
 
 def sound(report: Report) -> None:
@@ -284,7 +289,7 @@ def test_nothing_is_found_while_it_is_used(q: Queue) -> None:
     load.start(q.open)
     looks = 0
     while len(load.acked) < load.total and not load.errors and looks < 50:
-        report = look(q, repair=True, wait=0.2)
+        report = look(q, repair=True, wait=0.2, is_busy=True)
         assert report.findings == [] and report.repaired == []
         assert not any(table.difference for table in report.tables)
         assert all("busy" in untold for untold in report.untold)
