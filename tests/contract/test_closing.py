@@ -4,6 +4,7 @@ import asyncio
 import gc
 import socket
 import sys
+import time
 import warnings
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from rqfast import AsyncRqliteTransport, CallFuture, Closed, connect, connect_async
+from rqfast.dispatch.async_dispatcher import DRAIN_TIMEOUT
 from tests.support.views import Queue, run_async
 
 
@@ -79,12 +81,16 @@ def silent_url() -> Iterator[str]:
 
 
 @pytest.mark.slow
-def test_closing_ends_an_opening_that_gets_no_answer(silent_url: str) -> None:
+def test_closing_ends_an_opening_that_gets_no_answer(silent_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
     async def script() -> None:
         transport = AsyncRqliteTransport(silent_url, timeout=60)
         publish = transport.publish("g", 1)
-        await transport.close()
+        closing = transport.close()
+        await asyncio.sleep(0.1)
+        # Skip the time that closing waits for the publish.
+        monkeypatch.setattr(time, "monotonic", lambda real=time.monotonic: real() + DRAIN_TIMEOUT)
+        await closing
         assert isinstance(publish.exception(), Closed)
         assert asyncio.all_tasks() == {asyncio.current_task()}
 

@@ -30,6 +30,8 @@ pytestmark = pytest.mark.skipif(os.name != "posix", reason="Windows has no POSIX
 
 LARGE = "x" * 3000
 OWN = [["INSERT INTO own(mark) VALUES(?)", "own"]]
+# `publish_many` waits this long for room.
+SHORT = {"busy_timeout": 0.3}
 
 
 class Told:
@@ -141,7 +143,7 @@ def goes_on(told: Told, leases: list[Lease]) -> None:
 def test_a_full_disk(tmp_path: Path, colour: str) -> None:
     with small_disk(tmp_path / "disk", "3m") as disk:
         path = disk / "queue.db"
-        with open_address(Address(str(path), {}, colour)) as view:
+        with open_address(Address(str(path), SHORT, colour)) as view:
             leases, told = leases_for(view, path), Told(view)
             with filled(disk, leave=500_000):
                 hinder(told, leases)
@@ -159,7 +161,7 @@ def limited(path: str, colour: str) -> None:
 
     signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     _, most = resource.getrlimit(resource.RLIMIT_FSIZE)
-    with open_address(Address(path, {}, colour)) as view:
+    with open_address(Address(path, SHORT, colour)) as view:
         leases, told = leases_for(view, Path(path)), Told(view)
         resource.setrlimit(resource.RLIMIT_FSIZE, (700_000, most))
         hinder(told, leases)
