@@ -6,6 +6,7 @@ on:
   workflow_dispatch:
   pull_request:
     paths:
+      - .ci/readme
       - .ci/tools/**
       - .github/workflows/wheels.yml
       - MANIFEST.in
@@ -40,6 +41,8 @@ jobs:
       - run: python -m pip install --require-hashes -r .ci/tools/build.txt
       # This makes builds of one commit identical.
       - run: echo "SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)" >>"$GITHUB_ENV"
+      # PyPI cannot follow relative links. The wheels get this README from the sdist.
+      - run: python .ci/readme
       # Isolation would install the newest setuptools and Cython.
       - run: python -m build --no-isolation --sdist
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
