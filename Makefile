@@ -8,7 +8,7 @@ ARGS =
 # setup.py keeps each build of the core here, so that all targets share it.
 export RQFAST_BUILDS ?= $(CURDIR)/build/core
 
-.PHONY: help test test-all test-stalls test-packaged test-windows test-arm check demo build unit contract model soak sanitize bench bench-short bench-against lint docs clean
+.PHONY: help test test-all test-stalls test-packaged test-windows test-arm test-musl check demo build unit contract model soak sanitize bench bench-short bench-against lint docs clean
 
 help:
 	@echo 'make demo       20,000 messages through the queue, with a worker killed on the way'
@@ -25,6 +25,7 @@ help:
 	@echo 'make test-packaged  builds programs with PyInstaller, shiv and pex, and runs them'
 	@echo 'make test-windows   tests/unit and tests/contract on Python for Windows, under Wine'
 	@echo 'make test-arm       the tests of the core on aarch64, under qemu-user'
+	@echo 'make test-musl      the demo and the tests of a wheel, on a Python for musl'
 	@echo 'make bench      all measurements, and the pages that show them; ARGS="--nodes 1": one node only'
 	@echo 'make bench-short    rqfast against the pure-Python transport, in about three minutes: pytest bench/'
 	@echo 'make bench-against  the working tree against an older commit: COMMIT=main'
@@ -75,6 +76,9 @@ test-windows:
 
 test-arm:
 	@bash .ci/arm $(ARGS)
+
+test-musl:
+	@bash .ci/musl $(ARGS)
 
 BENCH = $(BIN)/python -m pytest -p no:cacheprovider
 COMMIT = HEAD
