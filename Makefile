@@ -8,7 +8,7 @@ ARGS =
 # setup.py keeps each build of the core here, so that all targets share it.
 export RQFAST_BUILDS ?= $(CURDIR)/build/core
 
-.PHONY: help test test-all test-stalls test-packaged test-windows test-arm test-musl check demo build unit contract model soak sanitize bench bench-short bench-against lint docs clean
+.PHONY: help test test-all test-stalls test-packaged test-windows test-arm test-musl test-cross check demo build unit contract model soak sanitize bench bench-short bench-against lint docs clean
 
 help:
 	@echo 'make demo       20,000 messages through the queue, with a worker killed on the way'
@@ -26,6 +26,7 @@ help:
 	@echo 'make test-windows   tests/unit and tests/contract on Python for Windows, under Wine'
 	@echo 'make test-arm       the tests of the core on aarch64, under qemu-user'
 	@echo 'make test-musl      the demo and the tests of a wheel, on a Python for musl'
+	@echo 'make test-cross     compiles and links the core for each platform of the wheels'
 	@echo 'make bench      all measurements, and the pages that show them; ARGS="--nodes 1": one node only'
 	@echo 'make bench-short    rqfast against the pure-Python transport, in about three minutes: pytest bench/'
 	@echo 'make bench-against  the working tree against an older commit: COMMIT=main'
@@ -79,6 +80,9 @@ test-arm:
 
 test-musl:
 	@bash .ci/musl $(ARGS)
+
+test-cross:
+	@bash .ci/cross $(ARGS)
 
 BENCH = $(BIN)/python -m pytest -p no:cacheprovider
 COMMIT = HEAD
