@@ -20,6 +20,7 @@ from tests.support.views import QueueUnderTest, View, queue_name
 
 on_nodes = pytest.mark.cluster
 REFUSED_WHOLE = ("ack out of order with statements", "publish with statements again")
+reuses_queues = pytest.mark.usefixtures("reused_queues")
 each_call = pytest.mark.parametrize("call", EACH)
 
 
@@ -76,6 +77,7 @@ def answers_at_once(q: QueueUnderTest, proxy: Proxy, call: Call) -> None:
 
 @on_nodes
 @each_call
+@reuses_queues
 def test_a_call_is_one_request(q: FaultyQueue, call: Call) -> None:
     answers_at_once(q, q.proxy, call)
 
@@ -135,6 +137,7 @@ def answers_without_rows(q: QueueUnderTest, proxy: Proxy, call: Call, which: Cal
 @on_nodes
 @pytest.mark.parametrize("which", [pytest.param(KEPT[name], id=name) for name in KEPT])
 @each_call
+@reuses_queues
 def test_rows_that_a_server_keeps_are_read_again(
     one: FaultyQueue, call: Call, which: Callable[[int, int], bool]
 ) -> None:
@@ -178,6 +181,7 @@ def answers_after_a_spoilt_read(q: QueueUnderTest, proxy: Proxy, call: Call, spo
 @on_nodes
 @pytest.mark.parametrize("spoil", [pytest.param(SPOILT[name], id=name) for name in SPOILT])
 @each_call
+@reuses_queues
 def test_a_spoilt_read_is_no_answer(one: FaultyQueue, call: Call, spoil: Change) -> None:
     answers_after_a_spoilt_read(one, one.proxy, call, spoil)
 
