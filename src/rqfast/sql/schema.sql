@@ -655,7 +655,8 @@ WHERE g.ready_at<>0 AND g.turn=(SELECT turn FROM {state}) AND NOT {live({t})}
 -- name: offered
 -- since: 4.1
 -- The arguments of offered_do. `lifetime` is the seconds from the due time to the expiry.
-CREATE VIEW IF NOT EXISTS {offered}({first_fields()},due,lifetime,if_waiting,dedup_id) AS SELECT 0,0,0,0,0,0,0,0,0,0,0 WHERE 0
+CREATE VIEW IF NOT EXISTS {offered}({first_fields()},due,lifetime,if_waiting,dedup_id) AS
+SELECT 0,0,0,0,0,0,0,0,0,0,0 WHERE 0
 
 -- name: offered_do
 -- since: 4.1
