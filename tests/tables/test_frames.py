@@ -4,6 +4,7 @@ import json
 import random
 import subprocess
 import sys
+import warnings
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from io import BytesIO
@@ -316,6 +317,11 @@ def test_a_frame_without_a_group():
     assert "for the rows of a table, pass group=" in refusal(pd.DataFrame({"id": [1]}))
 
 
+# Newer versions of numpy deprecate a time without a unit, but programs still pass it.
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+    NO_TIME = np.datetime64("NaT")
+
+
 @pytest.mark.parametrize(
     ("value", "expected"),
     [
@@ -326,7 +332,7 @@ def test_a_frame_without_a_group():
             type("Later", (datetime,), {})(2026, 7, 1, tzinfo=timezone(timedelta(hours=2))),
             '"2026-07-01T00:00:00+02:00"',
         ),
-        ([pd.NaT, pd.NA, np.datetime64("NaT"), np.timedelta64("NaT", "s"), np.float32("nan")], str([None] * 5)),
+        ([pd.NaT, pd.NA, NO_TIME, np.timedelta64("NaT", "s"), np.float32("nan")], str([None] * 5)),
     ],
 )
 def test_publish_takes_the_values_of_frames(value, expected):
