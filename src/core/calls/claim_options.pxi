@@ -4,7 +4,7 @@
 @cython.final
 @cython.dataclasses.dataclass(frozen=True)
 cdef class ClaimOptions:
-    """The options of a claim. Only claims with equal options share a statement, a poll or leases that were claimed ahead.
+    """The options of a claim. Only claims with equal options share a statement or leases that were claimed ahead.
 
     Each shortcut names the options that it supports, and compares the others with their defaults. So a claim with a new option
     takes the general form.

@@ -153,7 +153,7 @@ cdef class StatementList:
     cdef int _stamp_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
         kind, min_priority = claims._kind(), claims.options.min_priority
         if kind is None:
-            return self._add(CLAIM_ANY + claims.options.min_priority, [count, claims.visibility])
+            return self._add(CLAIM_ANY + min_priority, [count, claims.visibility])
         parameters = [count, claims.visibility, claims._chosen()]
         if kind != "indexed":
             return self._add(CLAIM_LIST if kind == "list" else CLAIM_PREFIX, parameters + [min_priority])
