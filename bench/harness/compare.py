@@ -1,4 +1,4 @@
-"""Run all sides in turn on one server."""
+"""Run all sides of a comparison in turn."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -53,6 +53,10 @@ class Program:
 
     def run(self, server: Server, sizes: Sizes, source: Path = CURRENT) -> Cost:
         """Run it on a new default queue, with the rqfast in the folder `source`."""
+        with nullcontext(server) if source == CURRENT else server.twin() as own:
+            return self._run(own, sizes, source)
+
+    def _run(self, server: Server, sizes: Sizes, source: Path) -> Cost:
         messages = sizes.scaled(self.messages, server.nodes)
         work = Work(messages, self.groups or messages)
         server.drop(None)

@@ -7,8 +7,9 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
@@ -32,7 +33,9 @@ class Counters(NamedTuple):
 
 
 class Server:
-    """A cluster or dev server to measure on."""
+    """A cluster or dev server to measure on. `get_twin` returns a second cluster of the same kind."""
+
+    get_twin: Callable[[], Server] | None = None
 
     def __init__(self, name: str, database: Cluster | DevDatabase, folder: Path, links: Links) -> None:
         self._links = links
@@ -68,9 +71,23 @@ class Server:
         return next(node for node in cluster.nodes if node.raft()["state"] == "Leader")
 
     def snapshot(self) -> None:
-        """Ask the leader for a snapshot. It may refuse if nothing changed."""
+        """Ask each node for a snapshot. It may refuse if nothing changed."""
         if isinstance(self.database, Cluster):
-            self.database.leader().request("POST", "/snapshot")
+            for node in self.database.nodes:
+                node.request("POST", "/snapshot")
+
+    @contextmanager
+    def twin(self) -> Iterator[Server]:
+        """Lend an older commit nodes of its own for a round. On shared ones, only one side might cut the Raft log.
+
+        Idle nodes make their snapshots at once. Otherwise they would do it during a round of the other side.
+        """
+        if self.get_twin is None:
+            yield self
+            return
+        self.snapshot()
+        yield (twin := self.get_twin())
+        twin.snapshot()
 
     def cpu(self) -> float | None:
         """Return the processor seconds of all rqlite nodes so far, or None if they are unknown."""
@@ -160,9 +177,14 @@ def running(nodes: int, args: Sequence[str] = (), delays: Delays = NO_DELAYS) ->
     if pins is not None:
         # Go then uses as many threads at a time as there are cores in the set.
         run_servers_on(pins[0])
-    with closing(Links(delays)) as links, Cluster(nodes, args=args, advertise=links.flags) as cluster:
-        name = "1 node" if nodes == 1 else f"{nodes} nodes"
-        yield Server(name, cluster, cluster.nodes[0].folder, links)
+    with (
+        closing(Links(delays)) as links,
+        Cluster(nodes, args=args, advertise=links.flags) as cluster,
+        ExitStack() as stack,
+    ):
+        server = Server("1 node" if nodes == 1 else f"{nodes} nodes", cluster, cluster.nodes[0].folder, links)
+        server.get_twin = cache(lambda: stack.enter_context(running(nodes, args, delays)))
+        yield server
 
 
 @contextmanager
