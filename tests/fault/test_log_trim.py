@@ -143,6 +143,18 @@ def test_short_programs_cut_the_log_together(node):
     assert snapshots(node) == 1
 
 
+def test_short_imports_cut_the_log_at_their_end(node):
+    """So none of them waits for a snapshot."""
+    for megabytes, cuts in ((50, 0), (50, 1), (40, 1), (40, 2)):
+        before = snapshots(node)
+        with connect(node.url) as queue:
+            send(queue, megabytes)
+            assert snapshots(node) == before
+        if cuts > before:
+            wait_until("a cut", lambda n=cuts: snapshots(node) == n and used(node) < 45)
+    assert snapshots(node) == 2
+
+
 def test_many_programs_at_once_cause_one_cut(node):
     def program(number):
         with connect(node.url, queue=f"q{number % 8}") as queue:
