@@ -14,7 +14,7 @@ from .harness.launch import Program
 from .harness.measure import Cost
 from .harness.servers import Server
 from .harness.sizes import Sizes
-from .ordinary import FAMILIES, MANY, NO_PREFETCH, RESUME, WORKER
+from .ordinary import FAMILIES, MANY, NO_PREFETCH, RESUME, WORKER, Case
 
 pytestmark = [pytest.mark.timeout(900)]
 ON_FILES_TOO = True
@@ -28,7 +28,7 @@ def fastest(run: Callable[[Server, int, int], Cost], messages: int, server: Serv
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_programs(comparison: Comparison, server: Server, sizes: Sizes, older: Older | None, family: str) -> None:
+def test_programs(comparison: Comparison, server: Server, sizes: Sizes, family: str) -> None:
     baseline, cases = FAMILIES[family]
     sides: dict[str, Callable[[], Cost]] = {}
     if server.nodes and isinstance(baseline, Program):
@@ -37,12 +37,19 @@ def test_programs(comparison: Comparison, server: Server, sizes: Sizes, older: O
         sides[LEGACY] = fastest(*baseline, server, sizes)
     for case in cases:
         sides[case.title] = partial(case.program.run, server, sizes)
-        if older and case.older:
-            sides[f"older {case.title}"] = partial(case.program.run, server, sizes, older.source)
     with comparison.of(sides):
         for title, _, goal, _ in cases:
             comparison.add_program(title, title, goal)
-            if older:
-                comparison.add_older(title, title, f"older {title}", older.name)
         comparison.add("subscriptions", WORKER, WORKER, NO_PREFETCH, "`prefetch=0`", 4)
         comparison.add("producers", RESUME, RESUME, MANY, "without it", 0.8)
+
+
+@pytest.mark.against
+@pytest.mark.parametrize(
+    "case", [pytest.param(case, id=family) for family, (_, cases) in FAMILIES.items() for case in cases if case.older]
+)
+def test_against(comparison: Comparison, server: Server, sizes: Sizes, older: Older, case: Case) -> None:
+    """This runs apart from the other programs, whose imports would slow down only the nodes of one side."""
+    run = partial(case.program.run, server, sizes)
+    with comparison.of({"new": run, "older": partial(run, older.source)}):
+        comparison.add_older(case.title, "new", "older", older.name)
