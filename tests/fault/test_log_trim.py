@@ -143,15 +143,16 @@ def test_short_programs_cut_the_log_together(node):
     assert snapshots(node) == 1
 
 
-def test_short_imports_cut_the_log_at_their_end(node):
+def test_short_imports_cut_the_log_at_their_end(node, monkeypatch):
     """So none of them waits for a snapshot."""
-    for megabytes, cuts in ((50, 0), (50, 1), (40, 1), (40, 2)):
+    monkeypatch.setattr("rqfast.backends.rqlite.log_trimmer.CLOSE_SECONDS", 60.0)
+    for megabytes, cuts in ((40, 0), (50, 1), (10, 1), (50, 2)):
         before = snapshots(node)
         with connect(node.url) as queue:
             send(queue, megabytes)
             assert snapshots(node) == before
         if cuts > before:
-            wait_until("a cut", lambda n=cuts: snapshots(node) == n and used(node) < 45)
+            wait_until("a cut", lambda n=cuts: snapshots(node) == n and used(node) < 60)
     assert snapshots(node) == 2
 
 

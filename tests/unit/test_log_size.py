@@ -54,7 +54,7 @@ def test_a_client_pauses_after_its_turn():
 
 @pytest.mark.parametrize(
     ("megabytes", "had_turn", "limit"),
-    [(7, False, None), (12, False, 118), (60, False, 70), (60, True, None), (140, False, None)],
+    [(7, False, None), (12, False, 118), (60, False, 70), (125, False, 60), (60, True, None), (140, False, None)],
 )
 def test_a_short_import_ends_with_a_look_for_room(megabytes, had_turn, limit):
     traffic = Traffic()
@@ -63,6 +63,12 @@ def test_a_short_import_ends_with_a_look_for_room(megabytes, had_turn, limit):
         traffic.on_turn()
     traffic.on_close()
     assert (traffic.is_due, traffic.limit) == (limit is not None, (limit or 130) * MB)
+
+
+def test_a_small_last_request_does_not_decide_how_much_a_cut_keeps():
+    traffic = Traffic()
+    looks(traffic, [MB + 6000] * 48 + [100_000])
+    traffic.on_close()
     assert traffic.begin_look() == MB + 6000
 
 

@@ -141,7 +141,10 @@ class Traffic:
     def on_close(self) -> None:
         """Let a short import make room for another one of its size, which would otherwise wait for the snapshot."""
         if FIRST_LOOK <= self.total < MAX_LOG and not self._had_turn:
-            self._look_at, self.limit = self.total, MAX_LOG - self.total
+            # A cut must free at least as much as it keeps.
+            self._look_at, self.limit = self.total, max(MAX_LOG - self.total, 2 * KEEP)
+            # The last request is often a small remainder. So the usual size stays that of the last look.
+            self._requests = self._bytes = 0
 
 
 def entries_to_keep(first: NodeLog, logs: Sequence[NodeLog], request_size: int, limit: int = MAX_LOG) -> int | None:
