@@ -143,19 +143,6 @@ def test_short_programs_cut_the_log_together(node):
     assert snapshots(node) == 1
 
 
-def test_short_imports_cut_the_log_at_their_end(node, monkeypatch):
-    """So none of them waits for a snapshot."""
-    monkeypatch.setattr("rqfast.backends.rqlite.log_trimmer.CLOSE_SECONDS", 60.0)
-    for megabytes, cuts in ((40, 0), (50, 1), (10, 1), (50, 2)):
-        before = snapshots(node)
-        with connect(node.url) as queue:
-            send(queue, megabytes)
-            assert snapshots(node) == before
-        if cuts > before:
-            wait_until("a cut", lambda n=cuts: snapshots(node) == n and used(node) < 60)
-    assert snapshots(node) == 2
-
-
 def test_many_programs_at_once_cause_one_cut(node):
     def program(number):
         with connect(node.url, queue=f"q{number % 8}") as queue:

@@ -52,26 +52,6 @@ def test_a_client_pauses_after_its_turn():
     assert looks(traffic, [MB] * 2) == 1
 
 
-@pytest.mark.parametrize(
-    ("megabytes", "had_turn", "limit"),
-    [(7, False, None), (12, False, 118), (60, False, 70), (125, False, 60), (60, True, None), (140, False, None)],
-)
-def test_a_short_import_ends_with_a_look_for_room(megabytes, had_turn, limit):
-    traffic = Traffic()
-    looks(traffic, [MB + 6000] * megabytes)
-    if had_turn:
-        traffic.on_turn()
-    traffic.on_close()
-    assert (traffic.is_due, traffic.limit) == (limit is not None, (limit or 130) * MB)
-
-
-def test_a_small_last_request_does_not_decide_how_much_a_cut_keeps():
-    traffic = Traffic()
-    looks(traffic, [MB + 6000] * 48 + [100_000])
-    traffic.on_close()
-    assert traffic.begin_look() == MB + 6000
-
-
 def test_a_cut_keeps_what_any_node_lacks():
     chance = random.Random(1)
     for _ in range(1000):

@@ -78,9 +78,10 @@ class NodeLog:
         except (LookupError, TypeError, ValueError, AttributeError):
             return None
 
-    def needs_cut(self, limit: int) -> bool:
+    @property
+    def needs_cut(self) -> bool:
         """Whether the log is too large. A snapshot next to a backup would fail, or make the backup fail."""
-        return self.used > limit and not self.is_busy
+        return self.used > MAX_LOG and not self.is_busy
 
     @property
     def turn(self) -> tuple[int, int, int, int]:
@@ -94,21 +95,18 @@ class Traffic:
 
     Attributes:
         total: the bytes that have counted so far.
-        limit: the size above which this client cuts a log.
     """
 
     def __init__(self) -> None:
         self.total: int = 0
-        self.limit: int = MAX_LOG
         self._look_at = FIRST_LOOK
-        self._is_placed = self._had_turn = False
+        self._is_placed = False
         # The large requests since the last look, and their bytes.
         self._requests = self._bytes = 0
-        self._usual = SMALL_REQUEST
 
     @property
     def is_due(self) -> bool:
-        return self.total >= self._look_at
+        return self.total >= self._look_at and self._requests > 0
 
     def on_write(self, size: int) -> None:
         """Count a request. A calling thread may do this too, because a lost update only delays a look."""
@@ -129,37 +127,27 @@ class Traffic:
 
     def begin_look(self) -> int:
         """Return the usual size of a large request since the last look."""
-        if self._requests:
-            self._usual = self._bytes // self._requests
+        size = self._bytes // self._requests
         self._look_at, self._requests, self._bytes, self._is_placed = self.total + NEXT_LOOK, 0, 0, True
-        return self._usual
+        return size
 
     def on_turn(self) -> None:
         """Note that this client has had its turn to cut the logs, whatever came of it."""
-        self._look_at, self._had_turn = self.total + RETRY, True
-
-    def on_close(self) -> None:
-        """Let a short import make room for another one of its size, which would otherwise wait for the snapshot."""
-        if FIRST_LOOK <= self.total < MAX_LOG and not self._had_turn:
-            # A cut must free at least as much as it keeps.
-            self._look_at, self.limit = self.total, max(MAX_LOG - self.total, 2 * KEEP)
-            # The last request is often a small remainder. So the usual size stays that of the last look.
-            self._requests = self._bytes = 0
+        self._look_at = self.total + RETRY
 
 
-def entries_to_keep(first: NodeLog, logs: Sequence[NodeLog], request_size: int, limit: int = MAX_LOG) -> int | None:
+def entries_to_keep(first: NodeLog, logs: Sequence[NodeLog], request_size: int) -> int | None:
     """Return how many entries each node must keep. Return None if the logs must stay as they are.
 
     Args:
         first: the report that showed a large log, a moment before `logs`.
         logs: a report of each node that has answered.
         request_size: the usual bytes of a large entry.
-        limit: the size above which a log is cut.
     """
     leader = next((log for log in logs if log.leads), None)
     if leader is None or {log.node for log in logs} != leader.members or any(log.is_busy for log in logs):
         return None
-    if any(log.cluster != first.cluster for log in logs) or not any(log.needs_cut(limit) for log in logs):
+    if any(log.cluster != first.cluster for log in logs) or not any(log.needs_cut for log in logs):
         return None
     everywhere = min(log.committed for log in logs)
     if everywhere < first.snapshot:

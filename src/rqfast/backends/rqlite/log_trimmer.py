@@ -67,7 +67,6 @@ class LogTrimmer:
 
     async def close(self, trip: float) -> None:
         """Give a cut a moment, or short programs would never finish one. `trip` is the round trip, in seconds."""
-        self.traffic.on_close()
         self._look_if_due()
         task, self._task, self._is_on = self._task, None, False
         if task is not None and not task.done() and task.get_loop() is asyncio.get_running_loop():
@@ -93,7 +92,7 @@ class LogTrimmer:
         if reply.status in _REFUSALS and self.traffic.total > MAX_LOG:
             self._warn_of_refusal(reply, "status")
         first = _log_of(reply)
-        if first is None or not first.needs_cut(self.traffic.limit) or not await self._take_turn(first):
+        if first is None or not first.needs_cut or not await self._take_turn(first):
             return
         self.traffic.on_turn()
         logs = await self._read_logs(node, first)
@@ -102,7 +101,7 @@ class LogTrimmer:
         while any(one.is_busy for one in logs.values()) and asyncio.get_running_loop().time() < until:
             await asyncio.sleep(BUSY_PAUSE)
             logs = await self._find(first, list(logs))
-        keep = entries_to_keep(first, list(logs.values()), request_size, self.traffic.limit)
+        keep = entries_to_keep(first, list(logs.values()), request_size)
         if keep is None:
             log.debug("the logs of the nodes were not cut, because a node is down, busy or behind")
             return
