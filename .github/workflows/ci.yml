@@ -32,7 +32,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: python -m pip install build check-manifest twine uv validate-pyproject
       - run: python .ci/resolve
       - run: validate-pyproject pyproject.toml
@@ -58,7 +58,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
       - run: PATH="$(go env GOPATH)/bin:$PATH" bash .ci/run checks
 
@@ -122,7 +122,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: python -m pip install "setuptools>=80" "Cython>=3.3,<4" ".[cli,test,harel]"
       - run: python -m pytest -n auto --dist worksteal tests/moving tests/released
 
@@ -163,7 +163,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: python -m pip install "pip-audit>=2.9,<3"
       - run: python .ci/requirements cli django otel prometheus schedules starlette taskiq web > requirements.txt
       - run: python -m pip_audit --strict --desc on -r requirements.txt
@@ -182,7 +182,7 @@ jobs:
     steps:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: sdist
@@ -217,7 +217,7 @@ jobs:
     steps:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: sdist

@@ -42,7 +42,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       # The tests start and kill nodes themselves, so they need the program, not a running container. The
       # image is based on Alpine, so its programs need musl's loader.
       - name: Take rqlited out of its image
@@ -80,7 +80,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: python -m pip install ".[cli,test]"
       - run: python -m pytest tests/model/test_model.py tests/model/test_hub.py tests/model/test_pipeline.py tests/model/test_link.py tests/simulation -n auto
         env:
@@ -105,7 +105,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.13" # RQFAST_LOOP sets a policy for event loops, which 3.14 deprecates
       - run: python -m pip install ".[cli,test]"
       - run: |
           python -m pytest -m alone tests/contract
@@ -124,7 +124,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: make test-stalls
 
   packaged:
@@ -138,7 +138,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: make test-packaged
 
   # rqfast uses undocumented parts of aiohttp. This job shows a change there before users install it.
@@ -153,7 +153,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: python .ci/requirements cli test > requirements.txt
       - run: python -m pip install "setuptools>=80" -r requirements.txt
       # aiohttp's first two alphas of version 4 are years old, and could hide each prerelease of version 3.
@@ -173,6 +173,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: python -m pip install "setuptools>=80" "Cython>=3.3,<4" ".[cli,test]"
       - run: PYTHON=python bash .ci/sanitize

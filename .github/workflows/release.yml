@@ -57,13 +57,13 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: dist-ubuntu-latest
           path: wheelhouse
       - run: python -m venv installed
-      - run: installed/bin/python -m pip install wheelhouse/rqfast-*-cp313-*manylinux*_x86_64.whl
+      - run: installed/bin/python -m pip install wheelhouse/rqfast-*-cp314-*manylinux*_x86_64.whl
       - run: python -m pip install --require-hashes -r .ci/tools/sbom.txt
       - run: cyclonedx-py environment --output-reproducible --output-file rqfast.cdx.json installed/bin/python
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
