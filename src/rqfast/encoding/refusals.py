@@ -39,7 +39,7 @@ def explain_refusal(value: Any, error: TypeError, dump: Callable[[Any], bytes]) 
     if "integer string conversion" in cause:
         digits = sys.get_int_max_str_digits()
         return f"there is an integer of more than {digits:,} digits{where}; convert it to text, for example with hex()"
-    if cause.startswith(("Recursion limit", "maximum recursion", "the value is nested")):
+    if cause.startswith(("Recursion limit", "maximum recursion", "Stack overflow", "the value is nested")):
         return f"Recursion limit reached{where}; the value must not contain itself, or have more than 254 levels"
     return f"{cause}{where}; {_advice(cause, part)}{_OR_ENCODE}"
 
