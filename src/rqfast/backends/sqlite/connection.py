@@ -231,16 +231,16 @@ class Connection:
             require_file(self._path)
         try:
             # A signal handler may fork inside this call. That is safe, because SQLite has not locked the file yet.
-            db = self._db = unwrapped(
-                sqlite3.connect(
-                    self._path,
-                    timeout=min(self._busy_timeout, MAX_BUSY_TIMEOUT),
-                    isolation_level=None,
-                    check_same_thread=False,
-                    cached_statements=256,
-                    factory=CONNECTION,
-                )
+            self._db = sqlite3.connect(
+                self._path,
+                timeout=min(self._busy_timeout, MAX_BUSY_TIMEOUT),
+                isolation_level=None,
+                check_same_thread=False,
+                cached_statements=256,
+                factory=CONNECTION,
             )
+            # It is stored first, so that `_close` finds it after a Ctrl-C.
+            db = self._db = unwrapped(self._db)
             if self._is_file:
                 self._process.open.add(self)
             if self._prepare is not None:
