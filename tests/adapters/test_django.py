@@ -128,6 +128,16 @@ print(result.status, result.attempts)
     assert in_project(tmp_path, program, TASKS={"default": backend}) == said
 
 
+def test_a_copy_of_a_task_keeps_its_group(tmp_path: Path) -> None:
+    program = """
+import copy, pickle
+one = say.using(group="Ann", priority=10)
+for twin in (copy.copy(one), copy.deepcopy(one), pickle.loads(pickle.dumps(one))):
+    print(type(twin).__name__, twin.group, twin == one)
+"""
+    assert in_project(tmp_path, program, TASKS={"default": IN_FILE}) == ["RqfastTask Ann True"] * 3
+
+
 def test_groups_work_with_the_backend_for_tests(tmp_path: Path) -> None:
     assert in_project(tmp_path, 'say.using(group="Ann").enqueue("at once")') == ["at once"]
 

@@ -27,6 +27,8 @@ OF_A_PROCESS = {
     "CallFuture", "DevServer", "BlockingTest", "TestWorker", "Metering", "Tracing", "Metrics", "QueueCollector",
     "RqfastBackend", "RqfastBroker", "RqfastResults", "RqfastSchedules",
 }  # fmt: skip
+# It needs the settings of a project, so tests/adapters/test_django.py copies it.
+OF_DJANGO = {"RqfastTask"}
 WAYS = {"copy": copy.copy, "deepcopy": copy.deepcopy} | {
     f"protocol {n}": lambda value, n=n: pickle.loads(pickle.dumps(value, n))
     for n in range(2, pickle.HIGHEST_PROTOCOL + 1)
@@ -124,7 +126,7 @@ def test_each_public_class_is_covered(values):
     modules = [name for name, needs in MODULES.items() if needs is None or importlib.util.find_spec(needs)]
     public = {getattr(module, name) for module in [*map(importlib.import_module, modules)] for name in module.__all__}
     classes = {one.__name__ for one in public if inspect.isclass(one)}
-    assert classes - OF_A_PROCESS - {type(value).__name__ for value in values} == set()
+    assert classes - OF_A_PROCESS - OF_DJANGO - {type(value).__name__ for value in values} == set()
 
 
 @pytest.mark.parametrize("way", WAYS)
