@@ -452,6 +452,7 @@ class ClaimOptions:
     groups: tuple[str, str] | None = None
     run: bool = False
     is_ahead: bool = False
+    def __replace__(self, **changes: Any) -> ClaimOptions: ...
     @property
     def selection(self) -> ClaimOptions: ...
     @property

@@ -22,6 +22,10 @@ cdef class ClaimOptions:
     run: cython.bint = False
     is_ahead: cython.bint = False
 
+    def __replace__(self, **changes):
+        """For `copy.replace`. Python's dataclasses have this method, and Cython's lack it."""
+        return _dataclasses.replace(self, **changes)
+
     @property
     def selection(self):
         """The options that say which groups it may take. Polls and the asks in a line need only these."""
