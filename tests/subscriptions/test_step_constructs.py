@@ -173,6 +173,25 @@ def test_a_loop_retries_several_steps():
         assert (calls["mail"], test.counts.failed, test.counts.acked) == (1, 0, 1)
 
 
+def test_a_loop_retries_a_step_that_a_pool_began_after_the_error():
+    calls = Counter()
+
+    def do(what):
+        calls[what] += 1
+        if what == "ship" and calls[what] < 3:
+            raise ConnectionError
+
+    def handle(order, ctx):
+        while calls["ship"] < 3:
+            with suppress(ConnectionError), ThreadPoolExecutor(1) as pool:
+                for future in [pool.submit(ctx.step, what, do, what) for what in ("ship", "charge")]:
+                    future.result()
+
+    with kit(handle) as test:
+        test.publish("a", 1)
+        assert (calls, test.counts.failed, test.counts.acked) == ({"charge": 1, "ship": 3}, 0, 1)
+
+
 def test_steps_in_a_task_that_nobody_awaits():
     done, tasks = [], []
 
