@@ -1,4 +1,4 @@
-# `make` alone lists the targets. Requires CPython 3.11+, GNU make 3.81+ and a C compiler.
+# `make` alone lists the targets. Requires CPython 3.14+, GNU make 3.81+ and a C compiler.
 VENV = .venv
 BIN = $(VENV)/bin
 CORE = $(wildcard src/_core.pyx src/core/*/*.pxi)

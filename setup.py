@@ -34,7 +34,7 @@ link_args: list[str] = []
 
 if TRACE:
     directives["linetrace"] = True
-    # Without the last macro, Python 3.13 and newer report no lines of the .pyx.
+    # Without the last macro, Python reports no lines of the .pyx.
     macros = [("CYTHON_TRACE", "1"), ("CYTHON_TRACE_NOGIL", "1"), ("CYTHON_USE_SYS_MONITORING", "0")]
 if sys.platform != "win32":
     # An -O in CFLAGS wins.

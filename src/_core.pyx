@@ -36,7 +36,6 @@ from rqfast.errors import (
     OutOfOrder, RqfastError, SchemaError, StatementError, TransactionRefused, Unavailable, ZstdMissing,
 )
 from rqfast.interrupts import raise_interrupt, suspected_interrupt
-from rqfast.texts.extras import how_to_install
 
 cdef object _dumps = orjson.dumps
 cdef object _loads = orjson.loads

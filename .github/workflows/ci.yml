@@ -70,7 +70,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+        python: ["3.14", "3.15"]
     steps:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
@@ -94,7 +94,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [macos-latest, windows-latest]
-        python: ["3.11", "3.15"]
+        python: ["3.14", "3.15"]
     steps:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
@@ -139,7 +139,7 @@ jobs:
           name: sdist
           path: dist
       - run: tar -xzf dist/*.tar.gz --strip-components=1
-      - run: uv venv --python 3.11 .venv
+      - run: uv venv --python 3.14 .venv
       # uv counts the dependencies of an sdist as indirect, and would install the newest ones.
       - run: .venv/bin/python .ci/requirements cli test > requirements.txt
       - run: uv pip install --resolution lowest-direct -r requirements.txt

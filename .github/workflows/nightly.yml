@@ -105,7 +105,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.13" # RQFAST_LOOP sets a policy for event loops, which 3.14 deprecates
+          python-version: "3.14"
       - run: python -m pip install ".[cli,test]"
       - run: |
           python -m pytest -m alone tests/contract

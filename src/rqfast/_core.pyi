@@ -5,9 +5,9 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import tzinfo
 from types import GenericAlias
-from typing import Any, ClassVar, Final, Generic, final
+from typing import Any, ClassVar, Final, Generic, TypeVar, final
 
-from typing_extensions import TypeVar, disjoint_base
+from typing_extensions import disjoint_base
 
 from .call_future import CallFuture
 

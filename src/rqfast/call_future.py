@@ -16,19 +16,11 @@ T = TypeVar("T")
 K = TypeVar("K", bound=type[Any])
 
 
-def _mark(method: Any) -> None:
-    if hasattr(inspect, "markcoroutinefunction"):
-        inspect.markcoroutinefunction(method)
-    else:
-        # Python 3.11 has a mark that only `asyncio.iscoroutinefunction` knows.
-        method._is_coroutine = asyncio.coroutines._is_coroutine  # type: ignore[attr-defined]
-
-
 def marked_as_coroutine_functions(kind: K) -> K:
     """Mark the public methods of a class as coroutine functions, because callers await what they return."""
     for name, method in vars(kind).items():
         if isinstance(method, FunctionType) and not name.startswith("_"):
-            _mark(method)
+            inspect.markcoroutinefunction(method)
     return kind
 
 

@@ -2,7 +2,6 @@
 
 import os
 import sqlite3
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -65,8 +64,8 @@ def test_a_cluster_with_newer_sql_is_saved_and_restored() -> None:
 
 @pytest.fixture(params=["defensive", "always defensive"])
 def apples_sqlite(request, monkeypatch):
-    """Imitate the SQLite of macOS, which opens each connection in defensive mode. Python 3.11 cannot turn that off."""
-    connect, can_set = sqlite3.connect, request.param == "defensive" and sys.version_info >= (3, 12)
+    """Imitate the SQLite of macOS, which opens each connection in defensive mode."""
+    connect, can_set = sqlite3.connect, request.param == "defensive"
 
     def ignore_pragma(action, name, *_):
         return sqlite3.SQLITE_IGNORE if (action, name) == (sqlite3.SQLITE_PRAGMA, "writable_schema") else 0

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -114,8 +113,7 @@ def test_methods_are_coroutine_functions(embedded_q: Queue) -> None:
             port = rqfast.CoroutineTransport(transport)
             for name in METHODS:
                 assert asyncio.iscoroutinefunction(getattr(transport, name)), name
-                if sys.version_info >= (3, 12):
-                    assert inspect.iscoroutinefunction(getattr(transport, name)), name
+                assert inspect.iscoroutinefunction(getattr(transport, name)), name
                 assert inspect.iscoroutinefunction(getattr(port, name)), name
 
     run_async(script(), "the marks of an async transport")

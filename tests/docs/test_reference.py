@@ -46,7 +46,7 @@ def test_help_of_the_package_names_all() -> None:
 
 
 def load(name: str) -> Any:
-    """Return what a page names. Skip the test if it needs Django 6, which does not run on Python 3.11."""
+    """Return what a page names. Skip the test if it needs Django, and that is not installed."""
     if name.startswith("rqfast.adapters.django."):
         pytest.importorskip("django.tasks")
     module, _, attribute = name.rpartition(".")

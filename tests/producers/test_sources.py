@@ -142,8 +142,7 @@ def test_a_cancellation_says_what_is_stored(site, how):
                 with pytest.raises(TimeoutError) as caught:
                     async with asyncio.timeout(0):
                         await call
-                # Before Python 3.11.3, the cancellation is only its context and not its cause.
-                return caught.value.__context__
+                return caught.value.__cause__
             waited.cancel()
             with pytest.raises(asyncio.CancelledError) as caught:
                 await waited

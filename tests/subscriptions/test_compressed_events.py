@@ -85,7 +85,7 @@ def test_rows_of_a_user_table_stay_plain():
 LACKS_ZSTD = """
 import pytest, rqfast
 url, name = sys.argv[1:]
-missing = lambda: pytest.raises(rqfast.ConfigError, match=r"rqfast\\[zstd\\]")
+missing = lambda: pytest.raises(rqfast.ConfigError, match="compression.zstd")
 with missing():
     rqfast.connect(url, queue=name, compress=True)
 with rqfast.connect(url, queue=name) as queue:
@@ -107,7 +107,7 @@ def test_a_worker_without_zstd_leaves_the_message_to_others(embedded_place):
     publish(place, "g")
     command = [sys.executable, "-c", WITHOUT_ZSTD + LACKS_ZSTD, place.url, place.queue]
     ran = subprocess.run(command, capture_output=True, text=True, timeout=SECONDS)
-    assert ran.returncode == 0 and "rqfast[zstd]" in ran.stderr, ran.stderr
+    assert ran.returncode == 0 and "compression.zstd" in ran.stderr, ran.stderr
     with rqfast.connect(place.url, **place.options) as queue:
         queue.release("g")
         lease = queue.claim()

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import base64
 import random
-import sys
 from typing import Any
 
 import pytest
 
-ZSTD = "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
+ZSTD = "compression.zstd"
 # The first lines of a program that runs as if zstd were not installed.
 WITHOUT_ZSTD = f"import sys; sys.modules[{ZSTD!r}] = None\n"
 

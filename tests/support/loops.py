@@ -1,7 +1,6 @@
 """Event loops and tasks with other internals. `RQFAST_LOOP=uvloop` makes one the default of all tests."""
 
 import asyncio
-import sys
 from functools import partial
 
 import pytest
@@ -25,16 +24,9 @@ LOOPS = {
     "default": asyncio.new_event_loop,
     "uvloop": lambda: pytest.importorskip("uvloop").new_event_loop(),
     "task-subclass": partial(_with_tasks, TracedTask),
+    "eager-tasks": partial(_with_factory, asyncio.eager_task_factory),
 }
-# From 3.14 on, `asyncio.current_task` does not know these tasks, so even `asyncio.timeout` fails in them.
-if sys.version_info < (3, 14):
-    LOOPS["python-tasks"] = partial(_with_tasks, asyncio.tasks._PyTask)
-if sys.version_info >= (3, 12):
-    LOOPS["eager-tasks"] = partial(_with_factory, asyncio.eager_task_factory)
 
 
 def make_default(name):
-    class Policy(asyncio.DefaultEventLoopPolicy):
-        new_event_loop = staticmethod(LOOPS[name])
-
-    asyncio.set_event_loop_policy(Policy())
+    asyncio.new_event_loop = asyncio.events.new_event_loop = LOOPS[name]

@@ -57,7 +57,7 @@ class Employee(Data):
     __tablename__ = "employees"
     id: Mapped[int] = mapped_column(primary_key=True)
     boss_id: Mapped[int | None] = mapped_column(ForeignKey("employees.id"))
-    boss: Mapped[Optional["Employee"]] = relationship(remote_side="Employee.id", init=False)
+    boss: Mapped[Optional["Employee"]] = relationship(remote_side="Employee.id", init=False)  # noqa: UP045
 
 
 @pytest.fixture

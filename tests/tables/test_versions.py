@@ -18,11 +18,14 @@ ROOT = Path(__file__).parents[2]
 @pytest.mark.parametrize(("library", "oldest"), OLDEST.items())
 def test_each_place_names_the_same_version(library, oldest):
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["optional-dependencies"]
-    assert f"{library}>={oldest}" in extras["test"]
-    assert {one for extra in extras.values() for one in extra if one.startswith(library)} == {f"{library}>={oldest}"}
-    assert f"| {library} | {oldest} |" in (ROOT / "docs" / "installing.md").read_text(encoding="utf-8")
+    # The tests begin with the oldest version that has wheels for this Python.
+    [tested] = [one.removeprefix(f"{library}>=") for one in extras["test"] if one.startswith(library)]
+    for name, extra in extras.items():
+        wanted = f"{library}>={tested if name in ('test', 'bench') else oldest}"
+        assert {one for one in extra if one.startswith(library)} <= {wanted}
+    assert f"| {library} | {oldest} | {tested} |" in (ROOT / "docs" / "installing.md").read_text(encoding="utf-8")
     if os.environ.get("RQFAST_OLDEST"):
-        assert re.fullmatch(rf"{re.escape(oldest)}(\.0)*", version(library))
+        assert re.fullmatch(rf"{re.escape(tested)}(\.0)*", version(library))
 
 
 OLDER = """

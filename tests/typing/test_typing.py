@@ -80,7 +80,7 @@ def test_pyright(tmp_path: Path) -> None:
         shutil.copy(HERE / file, tmp_path)
     config = tmp_path / "pyrightconfig.json"
     config.write_text(
-        json.dumps({"typeCheckingMode": "standard", "strict": [ACCEPT], "pythonVersion": "3.11"}), encoding="utf-8"
+        json.dumps({"typeCheckingMode": "standard", "strict": [ACCEPT], "pythonVersion": "3.14"}), encoding="utf-8"
     )
     said = run([pyright, "--outputjson", "--pythonpath", sys.executable, "--project", str(config)], PYTHONPATH=source())
     errors = [one for one in json.loads(said)["generalDiagnostics"] if one["severity"] == "error"]

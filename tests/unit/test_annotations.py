@@ -21,9 +21,9 @@ seen = []
 """
 
 
-@pytest.fixture(params=["future", "lazy"] if sys.version_info >= (3, 14) else ["future"])
+@pytest.fixture(params=["future", "lazy"])
 def load(request, monkeypatch):
-    """A function that runs code as a module. Python 3.14 delays annotations also without the future import."""
+    """A function that runs code as a module. Python delays annotations also without the future import."""
 
     def run(code, **names):
         module = ModuleType("shop")

@@ -7,7 +7,6 @@ import dataclasses
 import math
 import pickle
 import re
-import sys
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
@@ -284,8 +283,7 @@ def test_a_lease_is_a_dataclass_as_far_as_anyone_can_tell() -> None:
 
 def test_copy_replace() -> None:
     lease = claimed()
-    if sys.version_info >= (3, 13):
-        assert copy.replace(lease, seq=8) == Lease(8, "g", {"secret": [1]}, "~w:lane.5.0")
+    assert copy.replace(lease, seq=8) == Lease(8, "g", {"secret": [1]}, "~w:lane.5.0")
     assert lease.__replace__(seq=8) == Lease(8, "g", {"secret": [1]}, "~w:lane.5.0")
     assert lease.__replace__(event=1).event == 1
 

@@ -10,7 +10,7 @@ import sys, rqfast
 with rqfast.connect(":memory:") as queue:
     queue.publish("a", 1)
     queue.ack(queue.claim())
-assert not {"aiohttp", "rqfast.worker", "rqfast.cli", "backports.zstd"} & set(sys.modules)
+assert not {"aiohttp", "rqfast.worker", "rqfast.cli"} & set(sys.modules)
 assert set(rqfast.__all__) <= set(dir(rqfast))
 assert not hasattr(rqfast, "Wroker")
 assert rqfast.worker.worker.Worker is rqfast.Worker

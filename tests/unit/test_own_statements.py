@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rqfast import InvalidMessage
-from rqfast.sql.user_statements import check_statements, to_rqlite, without_numbers
+from rqfast.sql.user_statements import check_statements, to_rqlite
 
 TAKEN = [
     ["INSERT INTO t VALUES(?, ?)", 1, "a"],
@@ -109,9 +109,3 @@ def test_what_is_taken_is_stored_as_it_is(values: list[Any]) -> None:
         db.execute(statement[0], statement[1:])
         assert [row[0] for row in db.execute("SELECT a FROM t ORDER BY rowid")] == values
     db.close()
-
-
-def test_numbered_placeholders_without_their_numbers() -> None:
-    text, numbers = without_numbers("SELECT ?2, '?1', ?1, ?2 -- ?3")
-    assert (text, numbers) == ("SELECT ?, '?1', ?, ? -- ?3", [2, 1, 2])
-    assert without_numbers("SELECT ?, ?") == ("SELECT ?, ?", [1, 2])

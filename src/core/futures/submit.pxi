@@ -1,14 +1,6 @@
 # Submitter: accepts operations of an async transport, with a fast path for simple ones.
 
-cdef extern from "Python.h":
-    int PY_VERSION_HEX
-    PyObject* PyThreadState_GetDict()
-
-# In Python 3.11, asyncio.get_running_loop calls getpid() to notice forks (CPython, Modules/_asynciomodule.c,
-# `get_running_loop`). That system call would make a publish take half as long again. So for this version, `_running_loop` reads
-# asyncio's entry in the thread's state itself, and `note_fork` counts the forks.
-cdef bint _READS_THREAD_STATE = PY_VERSION_HEX < 0x030C0000
-cdef str _RUNNING_LOOP_KEY = "__asyncio_running_event_loop__"
+# A forked child may run the same loop again, so the loop alone does not show a fork.
 cdef long long _forks = 0
 
 
@@ -98,20 +90,9 @@ cdef class Submitter:
             self.wake()
         return 0
 
-    cdef object _running_loop(self):
-        """Return an object that belongs to the running loop, or None."""
-        cdef PyObject* state
-        cdef PyObject* found = NULL
-        if not _READS_THREAD_STATE:
-            return self.get_running_loop()
-        state = PyThreadState_GetDict()
-        if state != NULL:
-            found = PyDict_GetItemWithError(<object>state, _RUNNING_LOOP_KEY)
-        return None if found == NULL else <object>found
-
     cpdef object new_future(self):
         """Return a future for a call, if the caller may use the transport."""
-        loop = self._running_loop()
+        loop = self.get_running_loop()
         if loop is None or loop is not self.checked_loop or self.forks != _forks:
             self.futures = <FutureFactory?>self.get_future_factory()
             self.checked_loop = loop

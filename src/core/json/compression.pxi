@@ -23,11 +23,9 @@ cpdef object load_zstd(str purpose):
     global _zstd
     if _zstd is None:
         try:
-            _zstd = import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
+            _zstd = import_module("compression.zstd")
         except ImportError as error:
-            raise ZstdMissing(
-                f"{purpose} needs zstd; use Python 3.14 or newer built with zstd, or {how_to_install('zstd')}"
-            ) from error
+            raise ZstdMissing(f"{purpose} needs zstd; use a Python that has the module compression.zstd") from error
     return _zstd
 
 

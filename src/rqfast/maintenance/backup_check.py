@@ -86,7 +86,7 @@ def _problem(db: sqlite3.Connection) -> str:
 
 
 def _can_write_schema(db: sqlite3.Connection) -> bool:
-    """Return False in SQLite's defensive mode, which Python 3.11 cannot turn off."""
+    """Return False if SQLite has stayed in its defensive mode."""
     try:
         db.execute(SQL["object_remove"], [None])
     except sqlite3.OperationalError as error:

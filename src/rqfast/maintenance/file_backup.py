@@ -11,7 +11,6 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TypeAlias
 
-from ..backends.sqlite.connection_class import CONNECTION
 from ..backends.sqlite.permissions import explain_permissions
 from ..backends.sqlite.unwrapped import unwrapped
 from ..backends.sqlite.write_lock import WriteLock
@@ -44,12 +43,11 @@ def opened(path: Path, mode: str = "mode=rw", *, name: str | None = None) -> Ite
     uri = path.resolve().as_uri()
     uri = uri if uri.startswith("file:///") else uri.replace("//", "////", 1)
     try:
-        db = sqlite3.connect(f"{uri}?{mode}", uri=True, timeout=BUSY_TIMEOUT, isolation_level=None, factory=CONNECTION)
+        db = sqlite3.connect(f"{uri}?{mode}", uri=True, timeout=BUSY_TIMEOUT, isolation_level=None)
         db = unwrapped(db)
         with closing(db):
-            if sys.version_info >= (3, 12):
-                # Apple's SQLite starts in this mode, where `PRAGMA writable_schema` does nothing.
-                db.setconfig(sqlite3.SQLITE_DBCONFIG_DEFENSIVE, False)
+            # Apple's SQLite starts in this mode, where `PRAGMA writable_schema` does nothing.
+            db.setconfig(sqlite3.SQLITE_DBCONFIG_DEFENSIVE, False)
             _skip_unreadable_objects(db)
             yield db
     except UnicodeDecodeError as error:

@@ -6,7 +6,6 @@ Without zstd, the same events are published uncompressed. The rule `changed` com
 from __future__ import annotations
 
 import random
-import sys
 from importlib import import_module
 from typing import Any
 
@@ -16,7 +15,7 @@ STATES = ("reserved", "packed", "shipped", "returned")
 
 def has_zstd() -> bool:
     try:
-        import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
+        import_module("compression.zstd")
     except ImportError:
         return False
     return True

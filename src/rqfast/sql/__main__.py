@@ -6,7 +6,6 @@ import argparse
 import difflib
 import re
 import sqlite3
-import sys
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 
@@ -52,8 +51,7 @@ def _create_queue(db: sqlite3.Connection, statements: Statements, queue: str | N
         if re.match(r"CREATE (TABLE|INDEX|VIEW|TRIGGER(?=.* INSTEAD OF )) IF NOT EXISTS ", text):
             db.execute(text)
     # The check of a backup writes to sqlite_master.
-    if sys.version_info >= (3, 12):
-        db.setconfig(sqlite3.SQLITE_DBCONFIG_DEFENSIVE, False)
+    db.setconfig(sqlite3.SQLITE_DBCONFIG_DEFENSIVE, False)
     db.execute("PRAGMA writable_schema=ON")
 
 

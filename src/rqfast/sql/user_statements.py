@@ -262,19 +262,6 @@ def _with_casts(text: str, places: set[int]) -> str:
     return "".join(made)
 
 
-def without_numbers(text: str) -> tuple[str, list[int]]:
-    """Replace `?1`, `?2` and so on with `?`. Also return the numbers in their order."""
-    made: list[str] = []
-    numbers: list[int] = []
-    for token in _TOKEN.finditer(text):
-        found = token.group()
-        if token.lastgroup == "place":
-            numbers.append(int(found[1:] or len(numbers) + 1))
-            found = "?"
-        made.append(found)
-    return "".join(made), numbers
-
-
 def for_sqlite(statement: list[Any]) -> list[Any]:
     """Return the statement. SQLite needs no changes."""
     return statement

@@ -17,7 +17,6 @@ PACKAGES: dict[str, tuple[str, ...]] = {
     "schedules": ("cronsim>=2.6,<3",),
     "taskiq": ("cronsim>=2.6,<3", "taskiq>=0.13,<1"),
     "web": ("jinja2>=3.1.6,<4", "starlette>=0.47,<2", "uvicorn>=0.30,<1", *_CLI),
-    "zstd": ("backports.zstd>=1,<2",),
 }
 
 

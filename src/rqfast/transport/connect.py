@@ -47,7 +47,7 @@ def connect(
         **options: All backends have `queue` (the queue's name), `prefix` (opens harel's queue with this table prefix),
             `create`, `encode`, `decode`, `clock`, `lost` ("raise" or "warn"), `max_batch`, `max_in_flight`, `max_poll`,
             `claim_ahead` (how many leases `claim` gets at once), `ack_soon` (True acknowledges in the background),
-            `compress` (True stores large events compressed, and needs the extra `zstd` before Python 3.14),
+            `compress` (True stores large events compressed),
             `dedup_window`, `dedup_scope` ("queue" or "group"), `timeout` (how long a call waits for the database) and
             `hub` (`unix:/path` of a hub, or False to ignore the variable RQFAST_HUB). rqlite also has
             `connect_retries`, `retry_delay` (by default, opening waits 30 times 1 s for a leader, whatever `timeout`

@@ -13,9 +13,8 @@ from .aio import AsyncTransport
 class CoroutineTransport:
     """An async transport whose methods are `async def` functions.
 
-    Some libraries call `inspect.iscoroutinefunction` to find out whether an object is async. On Python 3.11 the
-    methods of an `AsyncTransport` cannot be marked for it; the methods of this wrapper need no mark. They take the
-    same arguments. A call starts when it is awaited, or when its task first runs.
+    Some libraries need real coroutines, but the methods of an `AsyncTransport` return futures. The methods of this
+    wrapper take the same arguments. A call starts when it is awaited, or when its task first runs.
 
     Args:
         transport: an open async transport. Closing the wrapper closes it.

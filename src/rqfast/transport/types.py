@@ -5,18 +5,11 @@ from __future__ import annotations
 import ssl
 from collections.abc import Callable
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import Any, Literal, TypedDict, TypeVar
 
-if TYPE_CHECKING:
-    from typing_extensions import TypeVar
-
-    # What `decode=` returns. Without it, events can have any type.
-    T = TypeVar("T", default=Any)
-    D = TypeVar("D", default=Any)
-else:
-    from typing import TypeVar
-
-    T, D = TypeVar("T"), TypeVar("D")
+# What `decode=` returns. Without it, events can have any type.
+T = TypeVar("T", default=Any)
+D = TypeVar("D", default=Any)
 
 
 class BackendOptions(TypedDict, total=False):

@@ -19,7 +19,6 @@ from typing import TypeVar
 from ...errors import OutcomeUnknown
 from ...interrupts import raise_interrupt
 from ..locks import release_held
-from .connection_class import CONNECTION
 from .errors import is_busy
 from .files import OpenFiles, require_file, restore_locks
 from .unwrapped import unwrapped
@@ -237,7 +236,6 @@ class Connection:
                 isolation_level=None,
                 check_same_thread=False,
                 cached_statements=256,
-                factory=CONNECTION,
             )
             # It is stored first, so that `_close` finds it after a Ctrl-C.
             db = self._db = unwrapped(self._db)

@@ -15,7 +15,6 @@ from typing import Any
 from ..._core import Batch, Batcher, Publish, Reply, ResultSlot
 from ...errors import InvalidMessage, Unavailable
 from ..locks import NonReentrantLock
-from .connection_class import CURSOR
 from .database import SqliteDatabase
 from .errors import is_busy
 
@@ -53,7 +52,7 @@ class UserConnectionPublisher:
         return self._of_thread.hold.run(lambda: self._publish(call, db))
 
     def _publish(self, call: Publish, db: sqlite3.Connection) -> int:
-        cursor = db.cursor(CURSOR)
+        cursor = db.cursor(sqlite3.Cursor)
         # The user's connection may convert rows and texts.
         cursor.row_factory = None
         text_factory, db.text_factory = db.text_factory, str

@@ -26,7 +26,7 @@ def unwrapped(type_: Any) -> Any:
 
 
 def aliased(type_: Any) -> Any:
-    """Return what a `type` statement of Python 3.12 stands for. Return None for other types."""
+    """Return what a `type` statement stands for. Return None for other types."""
     alias = typing.get_origin(type_) or type_
     if type(alias).__name__ != "TypeAliasType":
         return None
@@ -48,7 +48,7 @@ def is_named_tuple(type_: Any) -> bool:
 
 
 def is_typed_dict(type_: Any) -> bool:
-    # `typing.is_typeddict` does not know those of typing_extensions, which pydantic needs on Python 3.11.
+    # `typing.is_typeddict` does not know those of typing_extensions.
     return issubclass(class_of(type_), dict) and hasattr(class_of(type_), "__required_keys__")
 
 

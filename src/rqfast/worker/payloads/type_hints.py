@@ -5,19 +5,12 @@ from __future__ import annotations
 import inspect
 import sys
 import typing
+from annotationlib import Format
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from ...errors import ConfigError
-
-# Python 3.14 evaluates annotations when they are read. In this format, a missing name raises no error.
-_LENIENT: dict[str, Any] = {}
-_LENIENT_SIGNATURE: dict[str, Any] = {}
-if sys.version_info >= (3, 14):
-    from annotationlib import Format
-
-    _LENIENT["format"] = _LENIENT_SIGNATURE["annotation_format"] = Format.FORWARDREF
 
 
 class Unresolved(NamedTuple):
@@ -29,12 +22,14 @@ class Unresolved(NamedTuple):
 
 def signature(function: Callable[..., Any]) -> inspect.Signature:
     """Return the signature of a function, even if its annotations have missing names."""
-    return inspect.signature(function, **_LENIENT_SIGNATURE)
+    return inspect.signature(function, annotation_format=Format.FORWARDREF)
 
 
 def own_annotations(owner: Any) -> dict[str, Any]:
     """Return the annotations of a function, or of a class without its bases. They may be unresolved."""
-    return {} if getattr(owner, "__no_type_check__", False) else inspect.get_annotations(owner, **_LENIENT)
+    if getattr(owner, "__no_type_check__", False):
+        return {}
+    return inspect.get_annotations(owner, format=Format.FORWARDREF)
 
 
 def parameter_hint(function: Any, name: str) -> Any:

@@ -9,7 +9,7 @@ import aiohttp
 
 from ....errors import ConfigError
 
-OLDEST_TESTED, NEWEST_TESTED = "3.12.15", "3.14.5"
+OLDEST_TESTED, NEWEST_TESTED = "3.13", "3.14.5"
 
 # Each function, with the number of positional arguments and the keywords that rqfast passes.
 CALLS: dict[str, tuple[int, tuple[str, ...]]] = {
