@@ -41,7 +41,7 @@ class AsyncRqliteTransport:
                 try:
                     await transport._execute(statements.TABLES)
                     return transport
-                except (httpx.HTTPError, RuntimeError):
+                except httpx.HTTPError, RuntimeError:
                     await asyncio.sleep(retry_delay)
             await transport._execute(statements.TABLES)
             return transport

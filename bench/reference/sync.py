@@ -36,7 +36,7 @@ class RqliteTransport:
         for _ in range(connect_retries - 1):
             try:
                 return cls(url)
-            except (requests.RequestException, RuntimeError):
+            except requests.RequestException, RuntimeError:
                 time.sleep(retry_delay)
         return cls(url)
 

@@ -296,7 +296,7 @@ def count_lines(file: Path, least: int) -> int:
     while True:
         try:
             lines = int(json.loads(file.read_bytes())["lines"])
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             lines = 0
         if lines >= least:
             return lines

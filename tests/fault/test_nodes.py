@@ -89,7 +89,7 @@ class Election:
     def _leads(self, node: Node) -> bool:
         try:
             state, term = own_state(node)
-        except (OSError, http.client.HTTPException, ValueError, KeyError):
+        except OSError, http.client.HTTPException, ValueError, KeyError:
             return False
         return state == "Leader" and term > self.term
 

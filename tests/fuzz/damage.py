@@ -27,7 +27,7 @@ def _with_results(change: Callable[[list[Any]], Any]) -> Change:
         try:
             reply = json.loads(body)
             reply["results"] = change(list(reply["results"]))
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return b"?" + body
         return json.dumps(reply).encode()
 

@@ -111,7 +111,7 @@ def read_with_orjson(small: Any, event: Any, published_at: Any) -> list[Any] | N
     """The same for a row with a column for each field, which is what a client reads after a lost reply."""
     try:
         seq, group, rank, headers, key, attempts, expires, priority, turn = orjson.loads(small)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None
     return read(
         [seq, group, event, rank, headers, published_at, key, attempts, NOW + VISIBILITY, priority, turn, expires]

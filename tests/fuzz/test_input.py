@@ -70,7 +70,7 @@ def test_a_url_is_refused_or_names_a_place(url: Any) -> None:
         return
     try:
         made = rqfast.AsyncRqliteTransport(url)  # connects when it is entered
-    except (ConfigError, TypeError):
+    except ConfigError, TypeError:
         return
     assert isinstance(url, str) and url.partition("://")[0].lower() in ("http", "https", "rqlite", "rqlites")
     assert "@" not in repr(made)

@@ -159,7 +159,7 @@ def test_the_model_finds_a_mistake(
     for seed in (FIRST_SEEDS.get(mistake, 0), *SEEDS):
         try:
             simulate(seed, SECONDS, statements, **HABITS.get(mistake, BUSY))
-        except (AssertionError, RqfastError):
+        except AssertionError, RqfastError:
             crashes = [record.exc_info[0] for record in caplog.records if record.exc_info]
             assert not {TypeError, AttributeError} & set(crashes), "the patch no longer fits the code"
             return

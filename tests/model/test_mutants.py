@@ -735,7 +735,7 @@ def test_the_model_finds_a_mutant(name: str) -> None:
     for number in (FIRST_SEEDS.get(name, 0), *SEEDS):
         try:
             drive(statements, None, number, STEPS, **((PLAIN if name in BESIDE else {}) | HABITS.get(name, {})))
-        except (AssertionError, sqlite3.IntegrityError):
+        except AssertionError, sqlite3.IntegrityError:
             return
     pytest.fail(f"not found in {len(SEEDS)} histories of {STEPS} steps")
 

@@ -59,7 +59,7 @@ def default_of(value: Any) -> str:
 def parameters(function: Any) -> Iterator[str]:
     try:
         found = [one for one in inspect.signature(function).parameters.values() if one.name not in ("self", "cls")]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return
     for position, one in enumerate(found, 1):
         if one.kind is one.VAR_KEYWORD:

@@ -50,7 +50,7 @@ def is_applied(exchange: Exchange) -> bool:
     try:
         reply = json.loads(exchange.reply)
         return not reply.get("error") and not any("error" in result for result in reply.get("results", ()))
-    except (ValueError, AttributeError, TypeError):
+    except ValueError, AttributeError, TypeError:
         return False
 
 

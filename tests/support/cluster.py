@@ -293,7 +293,7 @@ class Node:
             if status != 200 or json.loads(body)["store"]["node_id"] != self.node_id:
                 return False
             return self.request("GET", "/readyz", timeout=2)[0] == 200
-        except (OSError, http.client.HTTPException, ValueError, KeyError):
+        except OSError, http.client.HTTPException, ValueError, KeyError:
             return False
 
     def _clashed(self) -> bool:

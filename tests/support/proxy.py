@@ -407,7 +407,7 @@ class Proxy:
                 if not await self._act(exchange, self._take(exchange), server, writer):
                     break
                 self._busy[writer] = False
-        except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+        except OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError:
             pass  # the client or the server disconnected, so close the other side too
         finally:
             del self._busy[writer]

@@ -124,7 +124,7 @@ def _run() -> int:
         if isinstance(exit_.__context__, BrokenPipeError):
             return _pipe_closed()
         return exit_.code if isinstance(exit_.code, int) else int(bool(exit_.code))
-    except (KeyboardInterrupt, typer.Abort):
+    except KeyboardInterrupt, typer.Abort:
         return INTERRUPTED
     except UsageError as error:
         return _usage_error(error)
@@ -172,6 +172,6 @@ def _pipe_closed() -> int:
     try:
         devnull = os.open(os.devnull, os.O_WRONLY)
         os.dup2(devnull, sys.stdout.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         sys.stdout = None
     return PIPE_CLOSED

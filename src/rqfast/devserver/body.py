@@ -51,7 +51,7 @@ def _load_leniently(body: bytes) -> Any:
     try:
         found, _ = json.JSONDecoder(parse_constant=_refuse, parse_float=_float).raw_decode(text)
         return _mended(found)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise BadRequest("invalid JSON body") from None
 
 

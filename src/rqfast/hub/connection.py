@@ -118,7 +118,7 @@ class ClientConnection(asyncio.BufferedProtocol):
             self._merger = await self._hub.merger(hello, self)
         except (RqfastError, OSError) as error:
             self.refuse(str(error))
-        except (LookupError, TypeError):
+        except LookupError, TypeError:
             self.refuse("it did not introduce itself correctly")
         else:
             self._write(orjson.dumps({"welcome": True} | {name: True for name in FEATURES if name in hello}))

@@ -100,7 +100,7 @@ def _remove_old(path: str) -> None:
         probe.settimeout(1.0)
         try:
             probe.connect(path)
-        except (ConnectionRefusedError, FileNotFoundError):
+        except ConnectionRefusedError, FileNotFoundError:
             os.unlink(path)
             return
         except OSError as error:

@@ -75,7 +75,7 @@ class Row:
         if text:
             try:
                 parsed = load_json(text)
-            except (ValueError, TypeError):
+            except ValueError, TypeError:
                 parsed = None
             if isinstance(parsed, dict):
                 found.update(parsed)

@@ -220,7 +220,7 @@ async def _run_all(plan: Plan, slot: str, journal: Journal, options_for: Options
                         transport = await stack.enter_async_context(await connect_async(plan.url, **options))
                     else:
                         transport = stack.enter_context(connect(plan.url, **options))
-                except (Unavailable, OutcomeUnknown):
+                except Unavailable, OutcomeUnknown:
                     await calls_of(None).sleep(RETRY_SECONDS)
             soon, other, many, resumed = (
                 _Producer(plan, f"{slot}-{label}-{kind}", calls_of(transport), journal)

@@ -150,7 +150,7 @@ def _run_blocking(job: Job, journal: Journal, folder: RunFolder) -> None:
     while not folder.has_signal(job.stop_signal):
         try:
             transport = connect(plan.url, queue=plan.queue, create=False, **options)
-        except (Unavailable, OutcomeUnknown):
+        except Unavailable, OutcomeUnknown:
             time.sleep(RETRY_SECONDS)
             continue
         with transport:
@@ -493,7 +493,7 @@ class Subscriber(_Client):
         while not self._folder.has_signal("stop"):
             try:
                 return await connect_async(plan.url, queue=plan.queue, create=False, **options)
-            except (Unavailable, OutcomeUnknown):
+            except Unavailable, OutcomeUnknown:
                 await asyncio.sleep(RETRY_SECONDS)
         return None
 

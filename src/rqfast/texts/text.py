@@ -125,7 +125,7 @@ def timestamp(seconds: float | None) -> str:
         return ""
     try:
         return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M:%S")
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return "never"
 
 

@@ -163,7 +163,7 @@ class Nodes:
                     if await self._client.identity.is_foreign(seed):
                         return None
                 return str((await self._ask(seed, "/status", self._timeout))["store"]["node_id"]), seed
-            except (Unavailable, KeyError, TypeError, aiohttp.ClientError, TimeoutError, OSError):
+            except Unavailable, KeyError, TypeError, aiohttp.ClientError, TimeoutError, OSError:
                 return None
 
         found = await asyncio.gather(*(ask(seed) for seed in self._client.cluster.seeds))

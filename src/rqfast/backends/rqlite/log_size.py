@@ -75,7 +75,7 @@ class NodeLog:
                 trailing=int(store["trailing_logs"]),
                 is_busy=bool(store.get("snapshot_cas", {}).get("owner")),
             )
-        except (LookupError, TypeError, ValueError, AttributeError):
+        except LookupError, TypeError, ValueError, AttributeError:
             return None
 
     @property

@@ -142,7 +142,7 @@ class QueueSetup:
 
         try:
             (survey, survey_at), (wall, wall_at) = await both(read_tables(), read_wall())
-        except (SchemaError, StatementError):
+        except SchemaError, StatementError:
             return None
         # If one reply was late, the clock in the other one is old.
         if wall is None or abs(survey_at - wall_at) > LAG_THRESHOLD:

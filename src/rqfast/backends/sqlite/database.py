@@ -380,7 +380,7 @@ class SqliteDatabase:
             # `data_version` starts again when the connection is reopened, as after a fork. Without the count of
             # openings, an equal value could hide a commit.
             return self.read(self.statements.opening["data_version"]), self._writer.connection.openings
-        except (sqlite3.Error, Closed):
+        except sqlite3.Error, Closed:
             # The poll that follows reports the error to the callers.
             return object()
 

@@ -85,7 +85,7 @@ def is_missing(path: str) -> bool:
     """Return True if the file does not exist, and False if it is inaccessible."""
     try:
         os.stat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return True
     except OSError as error:
         raise_interrupt(error)

@@ -256,7 +256,7 @@ def _check_record_options(
 def _check_encoding(name: str | None) -> None:
     try:
         "a".encode(name or "utf-8")
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         raise InvalidUsage(f"--encoding must be a name such as utf-8, utf-16 or cp1252, got {name}") from None
 
 

@@ -42,7 +42,7 @@ def _has_scheduled(messages: Sequence[Claimed]) -> bool:
 def _schedule_of(message: Claimed) -> str | None:
     try:
         name = message.headers.get("schedule")
-    except (ValueError, AttributeError):  # Another program has stored broken headers.
+    except ValueError, AttributeError:  # Another program has stored broken headers.
         return None
     return name if type(name) is str else None
 

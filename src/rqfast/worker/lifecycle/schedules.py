@@ -124,7 +124,7 @@ def with_payload(handler: Callable[..., Any]) -> Callable[..., Any]:
     try:
         if signature(handler).parameters:
             return handler
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         # The subscription reports what is wrong.
         return handler
     if inspect.iscoroutinefunction(handler):

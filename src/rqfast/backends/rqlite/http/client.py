@@ -60,7 +60,7 @@ def _parse(rows: list[list[Any] | None], names: list[str], path: str, reads: Cal
             return reads([found or [] for found, name in zip(rows, names, strict=True) if name != NAME])
         except RqfastError:
             raise
-        except (TypeError, ValueError, LookupError, AttributeError, ArithmeticError):
+        except TypeError, ValueError, LookupError, AttributeError, ArithmeticError:
             pass
     raise MalformedReply("a reply without the rows that were asked for")
 

@@ -120,5 +120,5 @@ def parse_nodes(body: bytes) -> list[tuple[str, str, bool, bool]]:
             )
             for node in orjson.loads(body)["nodes"]
         ]
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         return []

@@ -149,7 +149,7 @@ class Identity:
         table = missing[1] if missing is not None else ""
         try:
             row = await self._own_row(node, [self._read_with_table, table])
-        except (aiohttp.ClientError, TimeoutError, OSError):
+        except aiohttp.ClientError, TimeoutError, OSError:
             row = None
         if row is None:
             return SendResult(ReplyKind.UNKNOWN, f"{result.text}, and it does not say which database it belongs to")
@@ -194,7 +194,7 @@ class Identity:
             status = orjson.loads(reply.body)
             members = frozenset(str(member["id"]) for member in status["store"]["nodes"])
             return identity, Process(str(status["store"]["node_id"]), str(status["node"]["start_time"]), members)
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             return identity, None
 
     async def _own_copy(self, node: str) -> str | None:
@@ -267,7 +267,7 @@ class Identity:
         try:
             async with asyncio.timeout(FIRST_WAIT):
                 return await self._own_row(node, [self._read_queue, queue]) == [1]
-        except (aiohttp.ClientError, TimeoutError, OSError):
+        except aiohttp.ClientError, TimeoutError, OSError:
             return False
 
     def _leave_out(self, strays: list[Answer], members: list[Answer]) -> None:
@@ -308,7 +308,7 @@ class Identity:
             store = orjson.loads(reply.body)
             leads = store["raft"]["state"] == "Leader"
             return Answer(address, identity or "", str(store["leader"]["addr"]), len(store["nodes"]), leads)
-        except (aiohttp.ClientError, TimeoutError, OSError, ValueError, LookupError, TypeError):
+        except aiohttp.ClientError, TimeoutError, OSError, ValueError, LookupError, TypeError:
             return None
 
 

@@ -203,7 +203,7 @@ class LeaderFinder:
         """
         try:
             reply = await self._list_nodes(node, QUICK_LOOKUP)
-        except (aiohttp.ClientError, TimeoutError, OSError):
+        except aiohttp.ClientError, TimeoutError, OSError:
             return False
         return reply.status == 200
 
@@ -212,7 +212,7 @@ class LeaderFinder:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT if form == FULL_LOOKUP else within):
                 return await self._client.get(node, f"/nodes?ver=2&timeout={others_within}")
-        except (aiohttp.ClientError, TimeoutError, OSError):
+        except aiohttp.ClientError, TimeoutError, OSError:
             self._client.distrust(node, "")
             raise
 

@@ -31,7 +31,7 @@ def queued_bytes(sock: socket.socket | None) -> int:
     """Return how many bytes wait in the system."""
     try:
         return 0 if sock is None else _queued(sock)
-    except (OSError, ValueError, ImportError):
+    except OSError, ValueError, ImportError:
         return 0
 
 

@@ -206,7 +206,7 @@ def _whole_message(text: bytes, value: Any) -> tuple[Any, Any, JsonText, dict[st
         event = dump_json(value["event"])
         if json_numbers(dump_json(value) if has_options else event) != json_numbers(text):
             event = dump_json(json.loads(text, parse_float=Fragment, parse_int=Fragment)["event"])
-    except (TypeError, RecursionError):
+    except TypeError, RecursionError:
         raise ValueError("the event is nested too deeply") from None
     if has_options:
         _check_options(value)
