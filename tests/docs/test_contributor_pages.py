@@ -24,7 +24,8 @@ def test_each_file_exists(page: str) -> None:
 
 @pytest.mark.parametrize("page", PAGES)
 def test_each_name_is_in_the_code(page: str) -> None:
-    files = [*SOURCES, ROOT / "Makefile", ROOT / "setup.py", ROOT / ".ci/run", ROOT / ".github/workflows/release.yml"]
+    scripts = "Makefile", "setup.py", ".ci/run", ".ci/musl", ".github/workflows/release.yml"
+    files = [*SOURCES, *(ROOT / name for name in scripts)]
     code = "\n".join(path.read_text(encoding="utf-8") for path in files)
     assert set(re.findall(r"`(\w+)`", read(page))) - set(re.findall(r"\w+", code)) == set()
     for owner, member in re.findall(r"`([A-Z][a-z]\w+)\.(\w+)`", read(page)):
