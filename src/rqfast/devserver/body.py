@@ -48,8 +48,11 @@ def _load(body: bytes) -> Any:
 def _load_leniently(body: bytes) -> Any:
     """Parse what the server accepts and orjson does not: extra bytes at the end, bad UTF-8, lone surrogates."""
     text = body.decode("utf-8", "replace").lstrip(_BLANKS)
+    decoder = json.JSONDecoder(parse_constant=_refuse, parse_float=_float)
+    # On musl, Python overestimates the stack of a thread, so the scanner in C crashes on deeply nested text.
+    decoder.scan_once = json.scanner.py_make_scanner(decoder)  # type: ignore[attr-defined]
     try:
-        found, _ = json.JSONDecoder(parse_constant=_refuse, parse_float=_float).raw_decode(text)
+        found, _ = decoder.raw_decode(text)
         return _mended(found)
     except ValueError, RecursionError:
         raise BadRequest("invalid JSON body") from None
