@@ -150,18 +150,26 @@ def test_a_step_that_timed_out_is_joined_and_not_started_again():
 
 
 def test_a_loop_retries_several_steps():
-    calls = Counter()
+    calls, begun = Counter(), threading.Semaphore(0)
 
     def do(what):
         calls[what] += 1
-        if what == "ship" and calls[what] < 3:
-            raise ConnectionError
+        if what == "ship":
+            # In each round, the other step begins before the error. The next test has the other order.
+            assert begun.acquire(timeout=SECONDS)
+            if calls[what] < 3:
+                raise ConnectionError
+
+    def step(ctx, what):
+        ctx.step(what, do, what)
+        if what == "charge":
+            begun.release()
 
     def handle(order, ctx):
         with ThreadPoolExecutor() as pool:
             while calls["ship"] < 3:
                 with suppress(ConnectionError):
-                    list(pool.map(lambda what: ctx.step(what, do, what), ["charge", "ship"]))
+                    list(pool.map(lambda what: step(ctx, what), ["charge", "ship"]))
         with suppress(BaseException):
             ctx.sleep(10)
         ctx.step("mail", do, "mail")
@@ -173,23 +181,36 @@ def test_a_loop_retries_several_steps():
         assert (calls["mail"], test.counts.failed, test.counts.acked) == (1, 0, 1)
 
 
-def test_a_loop_retries_a_step_that_a_pool_began_after_the_error():
+def test_a_step_that_a_pool_began_after_the_error_is_continued_by_the_next_attempt():
     calls = Counter()
 
     def do(what):
         calls[what] += 1
-        if what == "ship" and calls[what] < 3:
+        if what == "ship" and calls[what] == 1:
             raise ConnectionError
 
     def handle(order, ctx):
-        while calls["ship"] < 3:
+        for _ in range(2):
             with suppress(ConnectionError), ThreadPoolExecutor(1) as pool:
                 for future in [pool.submit(ctx.step, what, do, what) for what in ("ship", "charge")]:
                     future.result()
+                return
 
     with kit(handle) as test:
         test.publish("a", 1)
-        assert (calls, test.counts.failed, test.counts.acked) == ({"charge": 1, "ship": 3}, 0, 1)
+        assert (calls, test.counts.failed, test.counts.acked) == ({"charge": 1, "ship": 2}, 1, 1)
+
+
+def test_a_pool_cannot_use_a_name_twice_after_a_caught_error(caplog):
+    def handle(order, ctx):
+        with suppress(ZeroDivisionError):
+            ctx.step("coupon", divmod, 1, 0)
+        with ThreadPoolExecutor(1) as pool:
+            list(pool.map(lambda item: ctx.step(f"reserve {item}", len, item), ["apple", "pear", "apple"]))
+
+    with kit(handle, max_attempts=1, dead_letter=True) as test:
+        test.publish("a", 1)
+        assert (test.counts.dead, test.counts.acked) == (1, 0) and "'reserve apple' twice" in caplog.text
 
 
 def test_steps_in_a_task_that_nobody_awaits():

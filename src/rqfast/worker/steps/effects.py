@@ -21,11 +21,6 @@ def enter_handler(call: object) -> None:
     _current.set((call, None))
 
 
-def is_in_handler(call: object) -> bool:
-    """Return whether the current context belongs to this call of a handler. That of a user's pool does not."""
-    return _current.get()[0] is call
-
-
 @dataclass(slots=True, eq=False)
 class StepEffects:
     """The messages and statements that the function of a step has collected.

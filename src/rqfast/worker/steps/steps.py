@@ -19,7 +19,7 @@ from ...texts.text import describe_for_log
 from ..call.threads import current_task, run_on_loop
 from ..delivery import Delivery
 from ..outcomes import HandlerAsleep, Sleep
-from .effects import RunningSteps, StepEffects, enter_handler, is_in_handler
+from .effects import RunningSteps, StepEffects, enter_handler
 from .saved_steps import save_step, saved_results
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
@@ -37,8 +37,7 @@ class StepCall(StepEffects):
         function: the function with its arguments. None for a sleep.
         task: the task that waits for the step, for as long as it does.
         is_repeatable: whether the handler may use the name again, because it tries again after an error.
-        errors_before: how many steps had raised an exception when this one began. It is 0 in a thread of the user's
-            pool, which may begin a step before the handler has seen those exceptions.
+        errors_before: how many steps had raised an exception when this one began.
     """
 
     delivery: Delivery
@@ -146,8 +145,7 @@ class Steps(RunningSteps):
                     "own name, because the next attempt finds it by that"
                 )
             self._calls[step.delivery, step.name] = step
-            step.task = current_task()
-            step.errors_before = len(self._errors) if is_in_handler(self._handler) else 0
+            step.task, step.errors_before = current_task(), len(self._errors)
             step.delivery.progress.steps.setdefault(step.name, None)
             self._hold(step, 1)
         try:
