@@ -23,7 +23,7 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar
@@ -38,7 +38,8 @@ START_SECONDS = 60.0
 MEMORY_BYTES = 6 << 30  # address space, so that a faulty server cannot use up the machine's memory
 NO_SERVER = "no rqlited: put it on PATH or name it in RQFAST_RQLITED"
 # By default, a new node waits for one or two seconds before it elects itself. Without peers, it cannot lose the lead.
-QUICK_ELECTION = {f"-raft-{name}-timeout": "100ms" for name in ("heartbeat", "election", "leader-lease")}
+# The first two flags are the same one, in v8 and in v10.
+RAFT_TIMEOUTS = ("-raft-timeout", "-raft-heartbeat-timeout", "-raft-election-timeout", "-raft-leader-lease-timeout")
 
 # Runs as its own small program, so that no Python code runs between fork and exec of a process with threads.
 _LAUNCH = """
@@ -72,6 +73,12 @@ def find_rqlited() -> str | None:
     """Return the server binary: RQFAST_RQLITED, else `rqlited` on PATH, else None."""
     named = os.environ.get("RQFAST_RQLITED")
     return shutil.which(named) if named else shutil.which("rqlited")
+
+
+@cache
+def _quick_election(binary: str) -> list[str]:
+    told = subprocess.run([binary, "-h"], capture_output=True, text=True, check=False, timeout=START_SECONDS)
+    return [f"{flag}=100ms" for flag in RAFT_TIMEOUTS if flag in (told.stdout + told.stderr).split()]
 
 
 def run_servers_on(cores: set[int]) -> None:
@@ -259,8 +266,8 @@ class Node:
         if self._advertise:
             command += self._advertise(self.http_port, self.raft_port)
         # After a restart, clients must meet a node that has no leader for as long as usual.
-        if self._is_alone and not self._has_state and QUICK_ELECTION.keys().isdisjoint(self.args):
-            command += [f"{flag}={value}" for flag, value in QUICK_ELECTION.items()]
+        if self._is_alone and not self._has_state and set(RAFT_TIMEOUTS).isdisjoint(self.args):
+            command += _quick_election(self.binary)
         if self._join and not self._has_state:
             command += ["-join", ",".join(self._join), "-join-interval", "250ms", "-join-attempts", "100"]
         if self.tls:
