@@ -122,7 +122,7 @@ else:
 # The pickle of a `Subscription` from 0.3.0 or earlier names this module.
 sys.modules[f"{__name__}.group_filter"] = importlib.import_module(".arguments.group_filter", __name__)
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 __all__ = [
     "Ack", "Address", "AsyncRqliteTransport", "AsyncSqliteTransport", "AsyncTransport", "Attempt", "CallFuture",
