@@ -101,15 +101,17 @@ nav:
       - Operating: operating/operating.md
       - Monitoring: operating/monitoring.md
       - Troubleshooting: operating/troubleshooting.md
+      - Outages, crashes and full disks: operating/failures.md
       - Upgrading: operating/upgrading.md
   - Reference:
       - Guarantees: reference/guarantees.md
       - Sizes and timeouts: reference/limits.md
       - Command line: reference/cli.md
       - Python API: reference/api.md
+      - All docstrings: reference/docstrings.md
       - Payloads: reference/payloads.md
-      - Rules for producers: reference/producers.md
-      - Rules for workers: reference/workers.md
+      - Edge cases for producers: reference/producers.md
+      - Edge cases for workers: reference/workers.md
       - Connections: reference/connections.md
       - Files, disks and backups: reference/storage.md
       - Older releases: reference/older-releases.md

@@ -36,7 +36,7 @@ def test_each_link_leads_somewhere(page: str) -> None:
 def test_a_page_can_be_read_in_a_clone(page: str) -> None:
     """Only the built site shows included files and docstrings."""
     assert not SNIPPET.search(read(page))
-    assert ("\n::: " in read(page)) == (page == "docs/reference/api.md")
+    assert ("\n::: " in read(page)) == (page == "docs/reference/docstrings.md")
 
 
 def test_the_pages_from_the_top_have_no_links_of_their_own() -> None:
