@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import signal
 import subprocess
@@ -78,6 +79,19 @@ def test_each_command_has_the_common_options_and_names_its_special_exit_codes() 
         assert "--debug" in options, name
         assert ("--json" in options) == (name not in ("demo", "dev", "soak", "web")), name
         assert ("--url" in options) == (name != "dev"), name
+
+
+def test_the_help_of_publish_lists_each_option_once_in_a_short_section():
+    shown = call("publish", "--help").ok.out
+    sections = {
+        heading: re.findall(r"^  (?:-\w, )?(--[\w-]+)", text, re.MULTILINE)
+        for heading, text in re.findall(r"^(\w.*):\n((?:  .*\n)+)", shown, re.MULTILINE)
+    }
+    options = [one.opts[0] for one in commands()["publish"].params if one.param_type_name == "option"]
+    assert sorted(name for names in sections.values() for name in names) == sorted([*options, "--help"])
+    assert sections["Other options"] == ["--json", "--debug", "--help"]
+    assert sections["Database"] == ["--url", "--queue", "--create"] and sections["Arguments"] == []
+    assert max(map(len, sections.values())) <= 8
 
 
 @pytest.mark.slow

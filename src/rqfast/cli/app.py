@@ -20,6 +20,7 @@ from .common.direction import for_people
 from .common.encoding import use_utf8
 from .common.exit_codes import INTERRUPTED, OK, PIPE_CLOSED, USAGE, InvalidUsage, code_of, epilog
 from .common.repeats import Command
+from .common.sections import SECTIONS, SectionedCommand
 from .common.text import describe_error
 
 # Click's class for a usage error. The module that has it depends on the version of typer.
@@ -84,7 +85,7 @@ def make_app(names: Iterable[str] = NAMES) -> typer.Typer:
                 subcommand.cls = Command
             app.add_typer(command)
         else:
-            app.command(cls=Command, epilog=epilog(name))(command)
+            app.command(cls=SectionedCommand if name in SECTIONS else Command, epilog=epilog(name))(command)
     return app
 
 
