@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import json
+import os
 import sqlite3
+import subprocess
+import sys
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -14,17 +18,35 @@ import pytest
 import rqfast
 from tests.docs.pages import blocks
 from tests.moving.mixed import MixedQueue
+from tests.support.cluster import wait_until
+from tests.support.command import call
 from tests.support.plain import first_node
 from tests.support.views import queue_name, run_async
 
 pytest.importorskip("harel", reason="harel is not installed: pip install '.[harel]'")
 
+from harel import definition_from_dsl
+from harel.engine.distributed import DistributedRunner
+from harel.engine.store import SqliteStore
 from harel.engine.transport import RqliteTransport, SqliteTransport
 from harel.spec.states import Event
 from harel.testing.transport import assert_async_transport_contract, assert_transport_contract
 
 GROUPS = 3
 MESSAGES = 30
+# Only the right order of its events ends this machine.
+MACHINE = """
+event Send {}
+event Arrive {}
+machine parcel {
+  initial Packed
+  state Packed {}
+  state Sent {}
+  final Arrived success
+  from Packed to Sent on Send
+  from Sent to Arrived on Arrive
+}
+"""
 
 
 @pytest.mark.slow
@@ -71,6 +93,60 @@ def test_the_line_of_the_page_also_replaces_the_transport_for_a_file(tmp_path):
     with closing(SqliteTransport(tmp_path / "q.db")) as old, lines_of_the_page("+", tmp_path / "q.db") as new:
         old.publish("g", event := Event(kind="paid"))
         assert new.claim("w", 60).event == event
+
+
+def run_the_launcher(folder, url, transport, **variables):
+    """Let harel's own transport start some machines, and the page's launcher finish them. Then stop the launcher."""
+    (launcher,) = blocks("docs/guides/moving-over.md", "python")
+    (folder / launcher.title).write_text(launcher.text, encoding="utf-8")
+    (folder / "parcel.stm").write_text(MACHINE, encoding="utf-8")
+    variables |= {"HAREL_STORE_DB": "harel.db", "HAREL_DEFINITIONS_DIR": ".", "PYTHONPATH": os.pathsep.join(sys.path)}
+    prefix = variables.get("HAREL_PREFIX", "harel")
+    with closing(transport), closing(SqliteStore(folder / "harel.db", prefix=prefix)) as store:
+        runner = DistributedRunner(
+            store, transport, {"parcel": definition_from_dsl(MACHINE, "parcel")}, execution="inline"
+        )
+        parcels = [runner.create("parcel").id for _ in range(GROUPS)]
+
+        def send(kind, state):
+            for parcel in parcels:
+                runner.send(parcel, Event(kind=kind))
+            wait_until(
+                state, lambda: worker.poll() is not None or {store.load(one).active_path for one in parcels} == {state}
+            )
+
+        with subprocess.Popen([sys.executable, launcher.title], cwd=folder, env=os.environ | variables) as worker:
+            try:
+                send("Send", "Sent")
+                send("Arrive", "Arrived")
+            finally:
+                worker.terminate()
+        assert worker.returncode == 0
+        assert [store.load(one).outcome for one in parcels] == ["success"] * GROUPS
+    # The command knows the queue only if the launcher has opened it with rqfast.
+    stats = call("stats", "--url", str(url), "--queue", f"prefix:{prefix}", "--json")
+    assert json.loads(stats.ok.out)["messages"] == 0
+
+
+needs_signals = pytest.mark.skipif(sys.platform == "win32", reason="harel's worker needs signal handlers in its loop")
+
+
+@pytest.mark.slow
+@needs_signals
+def test_the_launcher_runs_the_worker_of_harel_on_a_file(tmp_path):
+    path = tmp_path / "harel.db"
+    run_the_launcher(
+        tmp_path, path, SqliteTransport(path), HAREL_TRANSPORT_BACKEND="sqlite", HAREL_TRANSPORT_DB=str(path)
+    )
+
+
+@pytest.mark.slow
+@needs_signals
+@pytest.mark.not_on("sync", reason="the launcher always opens an async queue")
+def test_the_launcher_runs_the_worker_of_harel_on_a_server(q, tmp_path):
+    url, prefix = first_node(q.url), queue_name()
+    variables = {"HAREL_TRANSPORT_BACKEND": "rqlite", "HAREL_RQLITE_URL": url, "HAREL_PREFIX": prefix}
+    run_the_launcher(tmp_path, url, RqliteTransport(url, prefix=prefix), **variables)
 
 
 def test_workers_of_harel_and_rqfast_share_a_queue(q: MixedQueue) -> None:
