@@ -9,10 +9,13 @@ import pytest
 from tests.docs.pages import ROOT, pages, read
 
 NAMED = re.compile(r"`(\w+/test_\w+\.py)::(\w*)`")
-# The sections of docs/internals/proofs.md: the page with the promises, where they begin, and their minimum number.
+# The sections of docs/internals/proofs.md: the page with the promises, the heading where they begin, the text where
+# they end (None for the end of the page), and their minimum number.
 SECTIONS = {
-    "Guarantees": ("docs/reference/guarantees.md", "## The rules", 56),
-    "Sizes and timeouts": ("docs/reference/limits.md", "## Sizes", 30),
+    "Guarantees": ("docs/reference/guarantees.md", "## The rules", "## Details and exceptions", 56),
+    "Sizes and timeouts": ("docs/reference/limits.md", "## Sizes", None, 43),
+    "Full disks": ("docs/operating/failures.md", "### The errors of a full disk", "\n#", 4),
+    "Damaged and read-only disks": ("docs/operating/failures.md", "### A damaged or read-only disk", "\n#", 3),
 }
 TOLD = [*(page for page in ("CONTRIBUTING.md", "SECURITY.md") if (ROOT / page).is_file()), *pages()]
 
@@ -24,8 +27,9 @@ def entries(text: str) -> list[str]:
 
 @pytest.mark.parametrize("section", SECTIONS)
 def test_each_promise_has_its_tests(section: str) -> None:
-    page, heading, least = SECTIONS[section]
-    promises = entries(read(page).partition(heading)[2].partition("## Details and exceptions")[0])
+    page, heading, end, least = SECTIONS[section]
+    text = read(page).partition(heading)[2]
+    promises = entries(text.partition(end)[0] if end else text)
     table = read("docs/internals/proofs.md").partition(f"## {section}\n")[2].partition("\n## ")[0]
     proofs = dict(row.split(" | ") for row in entries(table))
     assert len(promises) >= least
