@@ -6,33 +6,22 @@ A quick run, or one of only some benchmarks, writes them to build/preview instea
 from __future__ import annotations
 
 import argparse
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from operator import attrgetter
 from pathlib import Path
-from statistics import median
 
 from .harness import charts
+from .harness.cells import LONG_PROGRAMS, PLACES, SHARED, length_of, places_of, rounded, table
 from .harness.compare import PER_SECOND
 from .harness.measure import Spread
 from .harness.report import Row, digits, spread_text
 from .harness.results import Results
+from .headline import headline
 
 ROOT = Path(__file__).parents[1]
 START, END = "<!-- make bench writes this table -->", "<!-- end of the table -->"
 NOT_MEASURED = "This run did not measure them."
-PLACES = ("SQLite file", "1 node", "3 nodes", "dev server")
 PAGES = Path(__file__).with_name("pages")
-LONE, SHARED, WORKER = "`publish` in a blocking loop", "`publish_many`", "the README's worker"
-# The rates of these programs come only from the long run. Their short rounds give only ratios.
-LONG_PROGRAMS = (SHARED, WORKER)
-SHORT_ROUNDS = "short rounds"
-# The programs in the README's table, and their titles there.
-README_ROWS = {
-    LONE: "`publish`, one call at a time",
-    SHARED: "`publish_many`, with shared commits",
-    "`claim` and `ack` in a blocking loop": "`claim` and `ack`, one call at a time",
-    WORKER: "a worker, with shared commits",
-}
 # The heading of each group. Groups with the same heading share a table.
 GROUPS = {
     "fleet": "Many processes",
@@ -123,16 +112,6 @@ def fill(page: Path, **parts: str) -> None:
     page.write_text((PAGES / page.name).read_text(encoding="utf-8").format(**parts), encoding="utf-8")
 
 
-def places_of(rows: list[Row]) -> list[str]:
-    """Return the places of some rows, in the order of the columns."""
-    return [place for place in PLACES if any(row.server == place for row in rows)]
-
-
-def rounded(rounds: list[float]) -> str:
-    """Return the median, rounded to three digits."""
-    return digits(float(f"{median(rounds):.3g}"))
-
-
 def in_brackets(row: Row) -> str:
     """Return the ratio for the end of a cell, or nothing if there is none."""
     return f" ({row.ratio_text})" if row.ratio_text else ""
@@ -151,11 +130,6 @@ def program_figure(row: Row) -> str:
     if row.group == "programs" and row.what in LONG_PROGRAMS:
         return in_brackets(row).strip()
     return rounded(row.ours) + in_brackets(row)
-
-
-def length_of(row: Row) -> str:
-    """Return the kind of run that a row of the first table comes from."""
-    return f"{row.extra['seconds']:g} seconds" if row.group == "long" else SHORT_ROUNDS
 
 
 def by_place(
@@ -210,46 +184,6 @@ def over_time(imports: list[Row], folder: Path) -> str:
     return f"![{charts.LONG_TITLE}]({folder.name}/long.svg)\n\n{figures}"
 
 
-def headline(programs: list[Row], long: list[Row], peers: list[Row]) -> str:
-    """Return the README's sentences and its table: a few ordinary programs, and the worst loss."""
-    places = places_of(programs + long)
-    lines = []
-    for what, title in README_ROWS.items():
-        if found := [row for row in (long if what in LONG_PROGRAMS else programs) if row.what == what]:
-            rates = {row.server: rounded(row.ours) for row in found}
-            length = f", for {length_of(found[0])}" if what in LONG_PROGRAMS else ""
-            lines.append([title + length, *(rates.get(place, "") for place in places)])
-    if losses := worst_losses([row for row in programs + peers if row.server in places]):
-        # Of several rows for one place, the last one has the lowest ratio.
-        cells = {row.server: f"{name_of(row)} is {times(1 / (row.ratio or 1))} as fast" for row in losses[::-1]}
-        lines.append([f"where it loses most: {losses[0].what}", *(cells.get(place, "") for place in places)])
-    text = "[The benchmarks](docs/benchmarks.md) use nested JSON events of 300 bytes, and sync each commit to disk."
-    gains = {row.what: row.ratio for row in programs if row.server == "1 node"}
-    if (lone := gains.get(LONE)) and (shared := gains.get(SHARED)):
-        text += (
-            "\nAgainst the [pure-Python transport](docs/guides/moving-over.md) that it replaces, rqfast publishes on "
-            f"one node {times(lone)} as fast\none call at a time, and {times(shared)} as fast with shared commits. "
-            f"Both ratios are from {SHORT_ROUNDS}, and a long import can gain less."
-        )
-    return f"{text}\n\n{table(['messages a second', *places], lines)}"
-
-
-def times(ratio: float) -> str:
-    """Return a ratio in words, with two digits."""
-    return f"{digits(float(f'{ratio:.2g}'))} times"
-
-
-def worst_losses(rows: list[Row]) -> list[Row]:
-    """Return the losses at the kind of work with the lowest ratio, the worst first."""
-    losses = sorted((row for row in rows if row.loses), key=lambda row: row.ratio or 0)
-    return [row for row in losses if (row.group, row.what) == (losses[0].group, losses[0].what)]
-
-
-def name_of(row: Row) -> str:
-    """Return the other side's name in a sentence, without the details in brackets."""
-    return row.against.partition(" (")[0] if row.group == "peers" else f"the {row.against}"
-
-
 def sections(rows: list[Row]) -> Iterator[str]:
     """Yield the headings, paragraphs and tables after the ordinary programs."""
     groups_of: dict[str, list[str]] = {}
@@ -286,12 +220,6 @@ def costs(rows: list[Row]) -> Iterator[str]:
         yield "## What a message costs on one node"
         cells = ([row.what, *(digits(row.extra[key]) for key in columns)] for row in measured)
         yield table(["program", *columns.values()], cells)
-
-
-def table(heading: list[str], rows: Iterable[list[str]]) -> str:
-    """Return a Markdown table."""
-    first, *rest = ("| " + " | ".join(cell.replace("|", "\\|") for cell in row) + " |" for row in (heading, *rows))
-    return "\n".join([first, "|" + "---|" * len(heading), *rest])
 
 
 if __name__ == "__main__":

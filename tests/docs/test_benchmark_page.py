@@ -7,7 +7,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench import render
+from bench import headline, render
+from bench.harness import cells
 from bench.harness.measure import Cost
 from bench.harness.report import Row, costs_of
 from bench.harness.results import Results
@@ -155,9 +156,9 @@ def test_the_sizes_of_events_have_one_table_and_one_chart(tmp_path):
 
 def test_the_long_import_has_a_chart_over_time_with_redis_in_each_panel(tmp_path: Path) -> None:
     results = run_of(
-        long_run(render.SHARED, 30_000, rates=(50_000, 10_000)),
-        long_run(render.SHARED, 25_000, "Redis Streams", (25_000, 25_000)),
-        long_run(render.SHARED, 40_000, "SQLite file", (40_000, 40_000)),
+        long_run(cells.SHARED, 30_000, rates=(50_000, 10_000)),
+        long_run(cells.SHARED, 25_000, "Redis Streams", (25_000, 25_000)),
+        long_run(cells.SHARED, 40_000, "SQLite file", (40_000, 40_000)),
     )
     page, readme = written(results, tmp_path)
 
@@ -180,7 +181,7 @@ def test_an_older_commit_changes_nothing(tmp_path):
 
 def test_the_programs_of_the_readme_are_measured():
     source = (render.ROOT / "bench/ordinary.py").read_text(encoding="utf-8")
-    assert [what for what in render.README_ROWS if f'"{what}"' not in source] == []
+    assert [what for what in headline.README_ROWS if f'"{what}"' not in source] == []
 
 
 @pytest.mark.parametrize(
@@ -215,14 +216,14 @@ def test_the_readme_calls_only_a_measured_loss_a_loss(tmp_path, legacy, peers, l
 def test_the_readme_has_the_gains_on_one_node_without_their_intervals(tmp_path):
     results = run_of(
         row("programs", LOOP, "pure-Python transport", [100, 260, 400], [200, 200]) | {"extra": NO_COSTS},
-        program(render.SHARED, Cost(61_234, 1.0), [200]),
-        program(render.SHARED, Cost(9000, 1.0), [100], "3 nodes"),
-        long_run(render.SHARED, 30_000, rates=(30_000,)),
+        program(cells.SHARED, Cost(61_234, 1.0), [200]),
+        program(cells.SHARED, Cost(9000, 1.0), [100], "3 nodes"),
+        long_run(cells.SHARED, 30_000, rates=(30_000,)),
     )
     page, readme = written(results, tmp_path)
     assert "on one node 1.3 times as fast" in readme and "and 310 times as fast with shared commits" in readme
     assert "Both ratios are from short rounds" in readme
     assert "| `publish_many`, with shared commits, for 60 seconds | 30,000 |  |" in readme
-    assert f"| {render.SHARED} | 60 seconds | 30,000 |  |" in page
-    assert f"| {render.SHARED} | short rounds | (306x) | (90x) |" in page and "61,200" not in page + readme
+    assert f"| {cells.SHARED} | 60 seconds | 30,000 |  |" in page
+    assert f"| {cells.SHARED} | short rounds | (306x) | (90x) |" in page and "61,200" not in page + readme
     assert "| 260 (1.3x [" in page and " to " not in readme.partition("|")[2]
