@@ -1,4 +1,4 @@
-"""Write the two pages of figures and the README's table: `python -m bench.render RESULTS.json`.
+"""Write the two pages of figures and those of the README: `python -m bench.render RESULTS.json`.
 
 A quick run, or one of only some benchmarks, writes them to build/preview instead.
 """
@@ -19,7 +19,7 @@ from .harness.results import Results
 from .headline import headline
 
 ROOT = Path(__file__).parents[1]
-START, END = "<!-- make bench writes this table -->", "<!-- end of the table -->"
+START, END = "<!-- make bench writes these figures -->", "<!-- end of the figures -->"
 NOT_MEASURED = "This run did not measure them."
 PAGES = Path(__file__).with_name("pages")
 # The heading of each group. Groups with the same heading share a table.
@@ -101,8 +101,7 @@ def write(results: Results, root: Path) -> None:
         sections="\n\n".join(filter(None, sections(others))),
     )
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    speed = headline(programs, ours, peers)
-    readme = f"{readme[: readme.index(START)]}{START}\n\n{speed}\n\n{readme[readme.index(END) :]}"
+    readme = f"{readme[: readme.index(START)]}{START}\n\n{headline(rows)}\n\n{readme[readme.index(END) :]}"
     (root / "README.md").write_text(readme, encoding="utf-8")
 
 

@@ -11,7 +11,6 @@ PLACES = ("SQLite file", "1 node", "3 nodes", "dev server")
 LONE, SHARED, WORKER = "`publish` in a blocking loop", "`publish_many`", "the README's worker"
 # The rates of these programs come only from the long run. Their short rounds give only ratios.
 LONG_PROGRAMS = (SHARED, WORKER)
-SHORT_ROUNDS = "short rounds"
 
 
 def places_of(rows: list[Row]) -> list[str]:
@@ -26,7 +25,7 @@ def rounded(rounds: list[float]) -> str:
 
 def length_of(row: Row) -> str:
     """Return the kind of run that a row of the first table comes from."""
-    return f"{row.extra['seconds']:g} seconds" if row.group == "long" else SHORT_ROUNDS
+    return f"{row.extra['seconds']:g} seconds" if row.group == "long" else "short rounds"
 
 
 def table(heading: list[str], rows: Iterable[list[str]]) -> str:

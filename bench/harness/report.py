@@ -65,6 +65,12 @@ class Row:
         interval = Ratio(self.ours, self.theirs).interval
         return max(self.ours) < min(self.theirs) or (interval is not None and interval[1] < 1)
 
+    @property
+    def gains(self) -> bool:
+        """Whether rqfast's rate is higher, by the whole interval of the ratio if it has one."""
+        ratio = Ratio(self.ours, self.theirs)
+        return self.unit == "/s" and (ratio.value or 0) > 1 and not ratio.includes_one
+
     def cells(self) -> list[str]:
         """The text of each column."""
         times = "x" if self.theirs else ""

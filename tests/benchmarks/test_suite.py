@@ -14,7 +14,7 @@ import pytest
 
 import rqfast
 from bench import render
-from bench.harness import cells
+from bench.harness.cells import SHARED, WORKER
 from bench.harness.results import Results
 from bench.harness.target import Target
 from tests.support.cluster import Cluster, find_rqlited, make_certificate
@@ -237,7 +237,7 @@ def test_the_long_run_and_the_lone_calls_reach_the_page(tmp_path: Path) -> None:
     bench("bench/", f"--results={tmp_path}/rows.json", *options)
     results = Results.load(tmp_path / "rows.json")
     long = [row for row in results.rows() if row.group == "long"]
-    assert [row.what for row in long] == 2 * [cells.SHARED, cells.WORKER]
+    assert [row.what for row in long] == 2 * [SHARED, WORKER]
     for row in long[::2]:
         assert row.extra["messages"] / row.ours[0] >= row.extra["seconds"]
         assert fmean(row.extra["rates"]) == pytest.approx(row.ours[0])

@@ -8,13 +8,14 @@ from xml.etree import ElementTree
 import pytest
 
 from bench import headline, render
-from bench.harness import cells
+from bench.harness.cells import SHARED
 from bench.harness.measure import Cost
 from bench.harness.report import Row, costs_of
 from bench.harness.results import Results
 
 LOOP, WORKER = "`publish` in a blocking loop", "the README's worker"
 ONE, BATCHES = "publish, one by one", "claim and ack, batches of 500"
+PURE = "pure-Python transport"
 NO_COSTS = costs_of({LOOP: [Cost(1, 1.0)]})[LOOP]
 SVG = "{http://www.w3.org/2000/svg}"
 
@@ -156,15 +157,15 @@ def test_the_sizes_of_events_have_one_table_and_one_chart(tmp_path):
 
 def test_the_long_import_has_a_chart_over_time_with_redis_in_each_panel(tmp_path: Path) -> None:
     results = run_of(
-        long_run(cells.SHARED, 30_000, rates=(50_000, 10_000)),
-        long_run(cells.SHARED, 25_000, "Redis Streams", (25_000, 25_000)),
-        long_run(cells.SHARED, 40_000, "SQLite file", (40_000, 40_000)),
+        long_run(SHARED, 30_000, rates=(50_000, 10_000)),
+        long_run(SHARED, 25_000, "Redis Streams", (25_000, 25_000)),
+        long_run(SHARED, 40_000, "SQLite file", (40_000, 40_000)),
     )
     page, readme = written(results, tmp_path)
 
     assert "| an import of 60 seconds | SQLite file | 1 node | Redis Streams |" in page
     assert "| the same in the slowest 30 seconds | 40,000 | 10,000 | 25,000 |" in page
-    assert "| 40,000 | 30,000 |\n" in readme and "25,000" not in readme
+    assert "| 40,000 | 30,000 |\n" in readme and "25,000" not in readme and "loses" not in readme
     (file,) = re.findall(r"!\[.+\]\((.+)\)", page)
     chart = ElementTree.parse(tmp_path / "docs" / file).getroot()
     assert {"Redis Streams", "0", "50k", "60"} <= {text.text for text in chart.iter(f"{SVG}text")}
@@ -184,46 +185,104 @@ def test_the_programs_of_the_readme_are_measured():
     assert [what for what in headline.README_ROWS if f'"{what}"' not in source] == []
 
 
+def worst_losses(folder, *rows):
+    _, readme = written(run_of(*rows), folder)
+    return re.findall(r"^- (.*)", readme.partition("**Where it loses most,**")[2], re.MULTILINE)
+
+
 @pytest.mark.parametrize(
-    ("legacy", "peers", "last"),
+    ("rows", "losses"),
     [
         pytest.param(
-            [400],
-            [(ONE, "NATS", [400]), (ONE, "Redis (a detail)", [800]), (BATCHES, "Redis", [500])],
-            f"where it loses most: {ONE} | Redis is 8 times as fast",
-            id="one-call-at-a-time",
+            [row("peers", ONE, "NATS", [100], [400]), row("peers", BATCHES, "Redis (a detail)", [100], [1234])],
+            [f"1 node: Redis is 12 times as fast ({BATCHES})."],
+            id="another-queue",
         ),
         pytest.param(
-            [400],
-            [(ONE, "Redis", [400]), (BATCHES, "Redis", [1234])],
-            f"where it loses most: {BATCHES} | Redis is 12 times as fast",
-            id="a-worse-loss",
+            [row("peers", ONE, "NATS", [100], [900], "3 nodes"), row("peers", BATCHES, "Redis, 500", [100], [200])],
+            [f"1 node: Redis is 2 times as fast ({BATCHES}).", f"3 nodes: NATS is 9 times as fast ({ONE})."],
+            id="each-place-has-its-own",
         ),
         pytest.param(
-            [400], [], f"where it loses most: {LOOP} | the pure-Python transport is 2 times as fast", id="no-peers"
+            [row("peers", ONE, "NATS", [100], [450]), row("distance", WORKER, "Redis", [100], [630], "0 ms")],
+            [f"1 node: Redis is 6.3 times as fast ({WORKER})."],
+            id="on-the-other-page",
         ),
-        pytest.param([100], [(ONE, "Redis", [90, 160])], "`publish`, one call at a time | 200", id="within-the-spread"),
-        pytest.param([100], [], "`publish`, one call at a time | 200", id="no-loss"),
-        pytest.param([], [], "`publish`, one call at a time | 200", id="no-comparison"),
+        pytest.param(
+            [row("distance", WORKER, "Redis", [100], [300], "20 ms")],
+            [f"1 node: Redis is 3 times as fast ({WORKER}, with a round trip of 20 ms)."],
+            id="at-a-distance",
+        ),
+        pytest.param(
+            [long_run(SHARED, 100, "3 nodes", (100,)), long_run(SHARED, 500, "Redis", (500,))],
+            [f"3 nodes: Redis is 5 times as fast ({SHARED} for 60 seconds)."],
+            id="the-long-run",
+        ),
+        pytest.param(
+            [program(LOOP, Cost(200, 1.0), [250]), row("one call at a time", "`nack`", PURE, [100], [200])],
+            [f"1 node: the {PURE} is 2 times as fast (`nack`)."],
+            id="the-pure-python-transport",
+        ),
+        pytest.param(
+            [
+                row("live", "median delay", "Redis", [10], [0.5], "0 ms", "ms"),
+                row("live", "median delay", "Redis", [40], [30], "20 ms", "ms"),
+                row("live", "noisy delay", "Redis", [1, 900], [0.1, 2], "0 ms", "ms"),
+            ],
+            ["From a publish to its handler, on 1 node: 10 ms against 0.5 ms with Redis (median delay)."],
+            id="a-delay",
+        ),
+        pytest.param([row("peers", ONE, "Redis", [100], [90, 160])], [], id="within-the-spread"),
+        pytest.param([row("scale", WORKER, "1,000 groups", [100], [900])], [], id="against-itself"),
+        pytest.param([program(LOOP, Cost(200, 1.0), [100])], [], id="no-loss"),
+        pytest.param([program(LOOP, Cost(200, 1.0), [])], [], id="no-comparison"),
     ],
 )
-def test_the_readme_calls_only_a_measured_loss_a_loss(tmp_path, legacy, peers, last):
-    others = [row("peers", what, name, [100], theirs) for what, name, theirs in peers]
-    _, readme = written(run_of(program(LOOP, Cost(200, 1.0), legacy), *others), tmp_path)
-    assert readme.endswith(f"| {last} |\n\n")
+def test_the_readme_has_the_worst_measured_loss_of_all_comparisons(tmp_path, rows, losses):
+    assert worst_losses(tmp_path, *rows) == losses
 
 
-def test_the_readme_has_the_gains_on_one_node_without_their_intervals(tmp_path):
+@pytest.mark.parametrize(
+    ("ours", "verdict"),
+    [
+        ([100, 260, 400], "no faster"),
+        ([190, 199, 210], "no faster"),
+        ([259, 260, 261], "1.3 times as fast"),
+        ([207, 208, 209], "1.04 times as fast"),
+        ([169, 170, 171], "slower: 0.85 times as fast"),
+    ],
+)
+def test_the_readme_calls_a_ratio_a_gain_only_if_its_interval_is_above_one(tmp_path, ours, verdict):
+    _, readme = written(run_of(row("programs", LOOP, PURE, ours, [200, 200]) | {"extra": NO_COSTS}), tmp_path)
+    assert f"| `publish`, one call at a time | {verdict} |" in readme
+    assert ("is no faster than the pure-Python transport" in readme) == (not verdict[0].isdigit())
+
+
+def test_the_readme_names_each_call_that_is_no_faster_in_some_comparison(tmp_path):
+    def lone(what, rate, place):
+        return row("one call at a time", what, PURE, [rate - 1, rate + 1], [99, 101], place)
+
     results = run_of(
-        row("programs", LOOP, "pure-Python transport", [100, 260, 400], [200, 200]) | {"extra": NO_COSTS},
-        program(cells.SHARED, Cost(61_234, 1.0), [200]),
-        program(cells.SHARED, Cost(9000, 1.0), [100], "3 nodes"),
-        long_run(cells.SHARED, 30_000, rates=(30_000,)),
+        lone("`publish`, during a move", 130, "1 node"),
+        lone("`claim` and `ack`, during a move", 101, "1 node"),
+        lone("`publish`, during a move", 88, "3 nodes"),
+        lone("`nack`, during a move", 71, "3 nodes"),
+        lone("`nack`, after `schema finish`", 87, "3 nodes"),
+    )
+    _, readme = written(results, tmp_path)
+    worst = "At worst it is 0.71 times as fast (`nack`, during a move)"
+    assert f"calls:\n\n- 1 node: `claim` and `ack`.\n- 3 nodes: `publish`; `nack`. {worst}.\n" in readme
+
+
+def test_the_readme_has_the_rates_of_the_long_run_and_the_ratios_of_short_rounds(tmp_path):
+    results = run_of(
+        program(SHARED, Cost(61_234, 1.0), [200]),
+        program(SHARED, Cost(9000, 1.0), [100], "3 nodes"),
+        long_run(SHARED, 30_000, rates=(30_000,)),
     )
     page, readme = written(results, tmp_path)
-    assert "on one node 1.3 times as fast" in readme and "and 310 times as fast with shared commits" in readme
-    assert "Both ratios are from short rounds" in readme
+    assert "| `publish_many`, with shared commits | 310 times as fast | 90 times as fast |" in readme
+    assert "These ratios are from short rounds" in readme
     assert "| `publish_many`, with shared commits, for 60 seconds | 30,000 |  |" in readme
-    assert f"| {cells.SHARED} | 60 seconds | 30,000 |  |" in page
-    assert f"| {cells.SHARED} | short rounds | (306x) | (90x) |" in page and "61,200" not in page + readme
-    assert "| 260 (1.3x [" in page and " to " not in readme.partition("|")[2]
+    assert f"| {SHARED} | 60 seconds | 30,000 |  |" in page
+    assert f"| {SHARED} | short rounds | (306x) | (90x) |" in page and "61,200" not in page + readme
