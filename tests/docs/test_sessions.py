@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
@@ -79,6 +80,17 @@ def test_the_tutorial_in_a_file(tmp_path: Path) -> None:
     assert len(tutorial(None)) >= 6
     for block in tutorial(None):
         session.run(block)
+
+
+@pytest.mark.parametrize("handler", ["charge", "mail"])
+def test_the_tests_of_the_tutorial_fail_if_a_handler_always_raises(tmp_path, handler):
+    Session(tmp_path).save(blocks("docs/index.md", "python"))
+    shop = tmp_path / "shop.py"
+    text, count = re.subn(rf"(async def {handler}\(.*\n)", r"\1    raise OSError\n", shop.read_text(encoding="utf-8"))
+    shop.write_text(text, encoding="utf-8")
+    ran = run_python(tmp_path, "-m", "pytest", "-q", "test_shop.py")
+    assert (count, ran.returncode) == (1, pytest.ExitCode.TESTS_FAILED), ran.stdout + ran.stderr
+    assert f"wrong outcomes of {handler}" in ran.stdout
 
 
 @pytest.fixture

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 import rqfast
+from tests.docs.pages import blocks
 
 pytestmark = pytest.mark.slow
 
@@ -66,6 +67,18 @@ def test_mypy(tmp_path: Path) -> None:
     assert sorted(found) == [(REJECT, line) for line in EXPECTED], said
     for line, code in EXPECTED.items():
         assert code in found[REJECT, line], said
+
+
+@pytest.mark.timeout(SECONDS)
+def test_the_examples_of_the_readme_pass_mypy(tmp_path: Path) -> None:
+    if find_spec("mypy") is None:
+        pytest.skip("mypy is not installed")
+    files = {tmp_path / f"line_{block.line}.py": block.text for block in blocks("README.md", "python")}
+    for file, text in files.items():
+        file.write_text(text, encoding="utf-8")
+    options = ["--strict", "--config-file=", "--cache-dir", os.devnull]
+    said = run([sys.executable, "-m", "mypy", *options, *map(str, files)], MYPYPATH=source())
+    assert len(files) >= 3 and said.startswith("Success"), said
 
 
 @pytest.mark.timeout(SECONDS)
