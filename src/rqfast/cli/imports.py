@@ -27,7 +27,7 @@ imports = typer.Typer(
 
 @imports.command("list")
 def list_imports(url: Url = None, queue: Queue = None, json: Json = False) -> None:
-    """List the names that publish_many(resume=) has used in the last 30 days, and how many rows each has stored."""
+    """List the imports whose position the queue keeps, and how many rows each has stored."""
     with open_queue(url, queue) as transport:
         found = transport.imports()
     print_list(json, found, asdict, COLUMNS, empty="No imports.", limit=len(found) + 1)

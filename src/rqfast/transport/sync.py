@@ -506,7 +506,7 @@ class Transport(Generic[T], metaclass=TransportType):
             with_statements: Your own SQL statements that commit with it. See `publish`.
 
         Raises:
-            LeaseLost: The lease has ended and another worker may have the message; nothing was changed.
+            LeaseLost: The message was claimed by another worker, released or already settled; nothing was changed.
             StatementError: One of `with_statements` failed; nothing was applied, and the lease stays valid.
 
         Example:
@@ -563,7 +563,7 @@ class Transport(Generic[T], metaclass=TransportType):
             visibility: The lease ends this many seconds from now.
 
         Raises:
-            LeaseLost: The lease has ended and another worker may have the message; nothing was saved.
+            LeaseLost: The lease no longer holds the message; nothing was saved.
 
         Example:
             >>> if "charge" not in t.steps(lease):
@@ -917,7 +917,7 @@ class Transport(Generic[T], metaclass=TransportType):
         return self._run(self._admin.run_schedule(name))
 
     def imports(self) -> list[ImportInfo]:
-        """Return the names that `publish_many(resume=)` has used in the last 30 days, in their order."""
+        """Return the positions that the queue keeps for `publish_many(resume=)`, in the order of their names."""
         return self._read(self._admin.imports())
 
     def forget_import(self, name: str) -> bool:
