@@ -139,6 +139,28 @@ def test_a_backup_replaces_an_opened_backup_but_not_another_queue(url):
     assert backup(url).ok and events("backup.db") == [1, 2]
 
 
+@pytest.mark.parametrize("saved", [[], [1]], ids=["empty", "with a message"])
+@pytest.mark.parametrize("is_opened", [False, True], ids=["new backup", "opened backup"])
+def test_swapped_arguments_do_not_replace_a_queue_by_its_backup(saved, is_opened):
+    publish("q.db", *saved)
+    assert backup("q.db").ok
+    if is_opened:
+        assert events("backup.db") == saved
+    publish("q.db", 2)
+    done = backup("backup.db", "q.db")
+    assert done.status == 1 and "backup.db looks like its backup" in done.err and "rqfast restore" in done.err
+    assert events("q.db") == [*saved, 2]
+    assert backup("q.db").ok and events("backup.db") == [*saved, 2]
+
+
+def test_swapped_arguments_do_not_return_handled_messages():
+    publish("q.db", 1)
+    assert backup("q.db").ok
+    with rqfast.connect("q.db") as queue:
+        queue.ack(queue.claim())
+    assert backup("backup.db", "q.db").status == 1 and events("q.db") == []
+
+
 def test_own_functions_and_another_page_size_survive() -> None:
     with closing(sqlite3.connect("own.db")) as db:
         db.create_function("mine", 1, str, deterministic=True)

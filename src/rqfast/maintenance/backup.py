@@ -69,6 +69,12 @@ def write_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Backup:
                 f"{file} is another database, so it was not replaced; FILE names the new backup, and --url the "
                 "database to copy. To use this name, delete the file first"
             )
+        if not where.is_rqlite and files.is_backup_of(_path(where), copy, file):
+            raise ConfigError(
+                f"{file} is a queue, and {_path(where)} looks like its backup, so it was not replaced; FILE names the "
+                "new backup, and --url the database to copy. To return to a backup, use rqfast restore. To use this "
+                "name, delete the file first"
+            )
         _flush(copy, os.O_RDWR)
         with suppress(FileNotFoundError, PermissionError):
             files.copy_access(file, copy)

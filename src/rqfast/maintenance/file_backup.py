@@ -83,14 +83,35 @@ def tables(path: Path) -> list[str]:
 
 def is_other_queue_file(file: Path, copy: Path) -> bool:
     """Return whether a closed file was used as a queue, and is not the database that `copy` comes from."""
+    return _was_queue(file) and _identity(file) != _identity(copy)
+
+
+def is_backup_of(source: Path, copy: Path, file: Path) -> bool:
+    """Return whether `source` is a backup of the closed queue in `file`. `copy` is a copy of `source`.
+
+    A backup that someone has opened looks like a queue, but it lacks the ids of later messages.
+    """
+    if not _was_queue(file):
+        return False
+    later = _last_ids(file)
+    return not _was_queue(source) or any(later.get(table, 0) > last for table, last in _last_ids(copy).items())
+
+
+def _was_queue(path: Path) -> bool:
+    """Return whether a file is in WAL mode. A queue puts its file into that mode, and a new backup is never in it."""
     try:
-        with file.open("rb") as stream:
+        with path.open("rb") as stream:
             header = stream.read(WRITE_VERSION + 1)
     except FileNotFoundError:
         return False
-    # A queue puts its file into WAL mode, and a backup is never in it.
-    is_wal = header.startswith(MAGIC) and header[WRITE_VERSION:] == WAL
-    return is_wal and _identity(file) != _identity(copy)
+    return header.startswith(MAGIC) and header[WRITE_VERSION:] == WAL
+
+
+def _last_ids(path: Path) -> dict[str, int]:
+    """Return the last id of each table of a closed database. A damaged one has none."""
+    with suppress(RqfastError), opened(path, "immutable=1") as db:
+        return dict(db.execute(SQL["last_ids"]).fetchall())
+    return {}
 
 
 def _identity(path: Path) -> str | None:

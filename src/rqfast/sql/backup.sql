@@ -8,6 +8,10 @@ SELECT name FROM sqlite_master WHERE type='table' AND name NOT GLOB 'sqlite_*' O
 -- It tells an earlier backup of this database from another queue.
 SELECT id FROM rqfast_database
 
+-- name: last_ids
+-- These ids only rise, so they tell a queue from its older backup. A table that has never had a row has no entry.
+SELECT m.name,ifnull(s.seq,0) FROM sqlite_master m LEFT JOIN sqlite_sequence s ON s.name=m.name WHERE m.type='table'
+
 -- name: identity_replace
 -- parameters: id
 -- A restored cluster keeps its identity, because its clients ignore nodes with another one.
