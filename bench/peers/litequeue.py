@@ -40,7 +40,7 @@ class LiteQueue(PullingPeer):
         return self._queue.pop()
 
     def ack(self, claimed: Any) -> None:
-        self._queue.done(claimed.message_id)
+        self._queue.done(claimed.message_id, claim_id=claimed.claim_id)
 
     def read(self, claimed: Any) -> Message:
         event = orjson.loads(claimed.data)
