@@ -227,7 +227,7 @@ def worst_losses(folder, *rows):
             [
                 row("live", "median delay", "Redis", [10], [0.5], "0 ms", "ms"),
                 row("live", "median delay", "Redis", [40], [30], "20 ms", "ms"),
-                row("live", "noisy delay", "Redis", [1, 900], [0.1, 2], "0 ms", "ms"),
+                row("live", "noisy delay", "Redis", [0.1, 900], [0.01, 20], "0 ms", "ms"),
             ],
             ["From a publish to its handler, on 1 node: 10 ms against 0.5 ms with Redis (median delay)."],
             id="a-delay",
