@@ -181,7 +181,7 @@ class _Comparison:
         while True:
             if not await wait_for_same_index(self._nodes, deadline):
                 report.untold.append(
-                    f"the nodes were too busy to compare them, because they were never at the same index within "
+                    f"the nodes were too busy to compare them, because they did not stay at the same index within "
                     f"{wait:g} s ({describe(report.nodes) or 'no node answers'}); try again when there are fewer "
                     "writes, or with a longer --wait"
                 )
