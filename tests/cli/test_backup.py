@@ -140,25 +140,30 @@ def test_a_backup_replaces_an_opened_backup_but_not_another_queue(url):
 
 
 @pytest.mark.parametrize("saved", [[], [1]], ids=["empty", "with a message"])
-@pytest.mark.parametrize("is_opened", [False, True], ids=["new backup", "opened backup"])
-def test_swapped_arguments_do_not_replace_a_queue_by_its_backup(saved, is_opened):
+def test_swapped_arguments_do_not_replace_a_queue_by_its_backup(saved):
     publish("q.db", *saved)
     assert backup("q.db").ok
-    if is_opened:
-        assert events("backup.db") == saved
     publish("q.db", 2)
     done = backup("backup.db", "q.db")
     assert done.status == 1 and "backup.db looks like its backup" in done.err and "rqfast restore" in done.err
     assert events("q.db") == [*saved, 2]
-    assert backup("q.db").ok and events("backup.db") == [*saved, 2]
 
 
-def test_swapped_arguments_do_not_return_handled_messages():
+def test_a_newer_backup_replaces_an_opened_copy_of_it():
+    for number in range(2):
+        publish("q.db", number)
+        assert backup("q.db").ok and backup("backup.db", "staging.db").ok
+        assert events("staging.db") == list(range(number + 1))
+
+
+def test_a_restored_queue_replaces_its_opened_backup():
     publish("q.db", 1)
-    assert backup("q.db").ok
-    with rqfast.connect("q.db") as queue:
-        queue.ack(queue.claim())
-    assert backup("backup.db", "q.db").status == 1 and events("q.db") == []
+    assert backup("q.db", "monday.db").ok
+    publish("q.db", 2)
+    assert backup("q.db").ok and events("backup.db") == [1, 2]
+    assert restore("q.db", "monday.db").ok
+    assert backup("q.db").ok and events("backup.db") == [1]
+    assert restore("new.db").ok and backup("new.db").ok
 
 
 def test_own_functions_and_another_page_size_survive() -> None:

@@ -87,14 +87,14 @@ def is_other_queue_file(file: Path, copy: Path) -> bool:
 
 
 def is_backup_of(source: Path, copy: Path, file: Path) -> bool:
-    """Return whether `source` is a backup of the closed queue in `file`. `copy` is a copy of `source`.
+    """Return whether `source` is a backup that lacks later messages of the queue in `file`. `copy` is its copy.
 
-    A backup that someone has opened looks like a queue, but it lacks the ids of later messages.
+    A source that was opened as a queue does not count. After a restore, it rightly lacks messages of its backup.
     """
-    if not _was_queue(file):
+    if _was_queue(source) or not _was_queue(file):
         return False
     later = _last_ids(file)
-    return not _was_queue(source) or any(later.get(table, 0) > last for table, last in _last_ids(copy).items())
+    return any(later.get(table, 0) > last for table, last in _last_ids(copy).items())
 
 
 def _was_queue(path: Path) -> bool:
