@@ -91,7 +91,7 @@ def is_backup_of(source: Path, copy: Path, file: Path) -> bool:
 
     A source that was opened as a queue does not count. After a restore, it rightly lacks messages of its backup.
     """
-    if _was_queue(source) or not _was_queue(file):
+    if not _was_queue(file) or _was_queue(source):
         return False
     later = _last_ids(file)
     return any(later.get(table, 0) > last for table, last in _last_ids(copy).items())

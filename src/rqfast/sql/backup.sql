@@ -9,7 +9,7 @@ SELECT name FROM sqlite_master WHERE type='table' AND name NOT GLOB 'sqlite_*' O
 SELECT id FROM rqfast_database
 
 -- name: last_ids
--- These ids only rise, so they tell a queue from its older backup. A table that has never had a row has no entry.
+-- These ids only rise, so they tell a queue from its older backup. sqlite_sequence lacks tables that never had a row.
 SELECT m.name,ifnull(s.seq,0) FROM sqlite_master m LEFT JOIN sqlite_sequence s ON s.name=m.name WHERE m.type='table'
 
 -- name: identity_replace
