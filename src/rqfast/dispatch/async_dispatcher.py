@@ -267,9 +267,12 @@ class Dispatcher:
                 await self.claims.waiting.close()
                 await self.claim_ahead.close()
                 await self.claims.timers.close()
-                for read in self._reads:
+                reads = [read for read in self._reads if read.get_loop() is asyncio.get_running_loop()]
+                for read in reads:
                     read.cancel()
                 await self.sender.drain(timeout)
+            # Each read closes its own sockets, so it must end before the loop can stop.
+            await asyncio.gather(*reads, return_exceptions=True)
             await self._backend.close()
         except asyncio.CancelledError:
             # `asyncio.run` cancels all remaining tasks when it ends (CPython 3.11, Lib/asyncio/runners.py,

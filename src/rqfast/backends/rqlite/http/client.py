@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 import aiohttp
 import orjson
 
+from ....call_future import cancel_tasks
 from ....errors import ConfigError, MalformedReply, RqfastError, SchemaError, StatementError, Unavailable
 from ...base import Rows
 from .aiohttp_check import check_aiohttp
@@ -134,13 +135,17 @@ class RqliteClient:
         )
 
     async def close(self) -> None:
-        self.leaders.stop()
-        for probe in self._probes.values():
-            probe.cancel()
-        self._timeouts.close()
-        self._endpoints.clear()
-        if self._session is not None:
-            await self._session.close()
+        """End the lookups, and close all connections. The loop may stop right afterwards."""
+        tasks, loop = [*self.leaders.stop(), *self._probes.values()], asyncio.get_running_loop()
+        try:
+            # The session does not know a socket that is still connecting. Only its task can close it, and a task of
+            # an earlier loop will never run again.
+            await cancel_tasks(*(task for task in tasks if task.get_loop() is loop))
+        finally:
+            self._timeouts.close()
+            self._endpoints.clear()
+            if self._session is not None:
+                await self._session.close()
 
     def new_post(self, node: str, path: str, body: bytes, timeout: aiohttp.ClientTimeout = REQUEST_TIMEOUT) -> Post:
         return Post(node, path if self.cluster.forwards else path + "&redirect", body, timeout)

@@ -8,7 +8,7 @@ import logging
 import math
 import weakref
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import aiohttp
 
@@ -112,13 +112,12 @@ class LeaderFinder:
         """Note a redirect. The known addresses may be old, so refresh them soon."""
         self._learn_at = -math.inf
 
-    def stop(self) -> None:
+    def stop(self) -> list[asyncio.Task[Any]]:
+        """Start no further refresh. Return the tasks of the last lookups, which the caller must cancel."""
         self._is_stopped = True
-        for task in (self._finding, self._learning):
-            if task is not None:
-                task.cancel()
         if self._idle_refresh_timer is not None:
             self._idle_refresh_timer.cancel()
+        return [task for task in (self._finding, self._learning) if task is not None]
 
     def unavailable(self, text: str) -> Unavailable:
         """Return the error that nothing was applied."""
@@ -339,7 +338,11 @@ class LeaderFinder:
                 return await self._ask_node(node, suspect, FULL_LOOKUP)
             return None
 
-        return any(await asyncio.gather(*map(ask, nodes)))
+        asked = [asyncio.create_task(ask(node)) for node in nodes]
+        try:
+            return any(await asyncio.gather(*asked))
+        finally:
+            await cancel_tasks(*asked)
 
 
 def _remind(leaders: weakref.ref[LeaderFinder]) -> None:

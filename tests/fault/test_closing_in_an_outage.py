@@ -1,0 +1,73 @@
+"""Closing during an outage leaves no task and no socket behind, because the loop may stop right afterwards."""
+
+import asyncio
+import gc
+import threading
+import warnings
+from contextlib import ExitStack
+
+import pytest
+
+import rqfast
+from tests.support.ports import HOST
+from tests.support.proxy import Proxy
+from tests.support.views import CALL_SECONDS, queue_name
+
+pytestmark = [pytest.mark.slow, pytest.mark.steady_clock]
+
+LOOKUP, REFRESH = "rqfast: who leads", "rqfast: where the nodes are"
+
+
+@pytest.fixture
+def proxies(dev_server):
+    """Three addresses of one server."""
+    with ExitStack() as stack:
+        proxies = [stack.enter_context(Proxy(HOST, dev_server.port)) for _ in range(3)]
+        for proxy in proxies:
+            proxy.addresses = {f"{HOST}:{dev_server.port}": f"{HOST}:{proxies[0].port}"}
+        yield proxies
+
+
+def url_of(proxies):
+    return "http://" + ",".join(f"{HOST}:{proxy.port}" for proxy in proxies)
+
+
+def vanish(proxies):
+    """End all connections, and answer no new one. A lookup of the leader then holds sockets that are connecting."""
+    for proxy in proxies:
+        proxy.vanish()
+        proxy.cut_all()
+
+
+@pytest.mark.parametrize("running", [{LOOKUP}, {LOOKUP, REFRESH}], ids=["lookup", "refresh"])
+def test_no_task_outlives_close(proxies, running):
+    async def script():
+        async with rqfast.connect_async(url_of(proxies), queue=queue_name(), hub=False, timeout=CALL_SECONDS) as queue:
+            await queue.publish("g", 1)
+            vanish(proxies)
+            stats = queue.stats()
+            while not running <= {task.get_name() for task in asyncio.all_tasks()}:
+                assert not stats.done()
+                await asyncio.sleep(0.01)
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+        assert isinstance(stats.exception(), rqfast.Closed)
+
+    asyncio.run(script())
+
+
+def test_a_dropped_transport_warns_only_about_itself(proxies, caplog):
+    others = set(threading.enumerate())
+    queue = rqfast.connect(url_of(proxies), queue=queue_name(), hub=False, timeout=5)
+    [thread] = [one for one in set(threading.enumerate()) - others if one.name == "rqfast-loop"]
+    vanish(proxies)
+    with pytest.raises(rqfast.Unavailable):
+        queue.stats()
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        del queue
+        gc.collect()
+        thread.join(CALL_SECONDS)
+        gc.collect()
+    assert not thread.is_alive()
+    assert ["was not closed" in str(one.message) for one in caught] == [True]
+    assert "Task was destroyed" not in caplog.text
