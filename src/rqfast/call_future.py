@@ -145,6 +145,14 @@ async def cancel_tasks(*tasks: asyncio.Future[Any] | None) -> None:
     await asyncio.gather(*started, return_exceptions=True)
 
 
+def cancel_on_any_loop(*tasks: asyncio.Future[Any]) -> list[asyncio.Future[Any]]:
+    """Cancel tasks, which may belong to an earlier loop. Return those that the running loop can wait for."""
+    for task in tasks:
+        if not task.get_loop().is_closed():
+            task.cancel()
+    return [task for task in tasks if task.get_loop() is asyncio.get_running_loop()]
+
+
 async def wait_until_done(call: asyncio.Future[Any]) -> None:
     """Wait for a call without cancelling it and without raising its error."""
     done = call.get_loop().create_future()

@@ -39,6 +39,10 @@ def vanish(proxies):
         proxy.cut_all()
 
 
+def running_tasks():
+    return {task.get_name() for task in asyncio.all_tasks()}
+
+
 @pytest.mark.parametrize("running", [{LOOKUP}, {LOOKUP, REFRESH}], ids=["lookup", "refresh"])
 def test_no_task_outlives_close(proxies, running):
     async def script():
@@ -46,13 +50,37 @@ def test_no_task_outlives_close(proxies, running):
             await queue.publish("g", 1)
             vanish(proxies)
             stats = queue.stats()
-            while not running <= {task.get_name() for task in asyncio.all_tasks()}:
+            while not running <= running_tasks():
                 assert not stats.done()
                 await asyncio.sleep(0.01)
         assert asyncio.all_tasks() == {asyncio.current_task()}
         assert isinstance(stats.exception(), rqfast.Closed)
 
     asyncio.run(script())
+
+
+def test_closing_on_a_second_loop_ends_a_read_of_the_first(proxies):
+    async def start_to_read():
+        queue = await rqfast.connect_async(url_of(proxies), queue=queue_name(), hub=False, timeout=CALL_SECONDS)
+        for proxy in proxies:
+            proxy.down()
+        stats = queue.stats()
+        while LOOKUP not in running_tasks():
+            assert not stats.done()
+            await asyncio.sleep(0)
+        # The lookup uses up the idle connections. aiohttp could not close them from another loop.
+        while LOOKUP in running_tasks():  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        return queue, stats
+
+    async def close():
+        await queue.close()
+
+    with asyncio.Runner() as first:
+        queue, stats = first.run(start_to_read())
+        asyncio.run(close())
+        with pytest.raises(rqfast.Closed):
+            first.get_loop().run_until_complete(stats)
 
 
 def test_a_dropped_transport_warns_only_about_itself(proxies, caplog):

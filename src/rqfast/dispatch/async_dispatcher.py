@@ -26,7 +26,7 @@ from .._core import (
 )
 from ..arguments.options import TransportOptions, default_worker_id
 from ..backends.base import Backend, Query, Rows
-from ..call_future import CallFuture, TaskFuture
+from ..call_future import CallFuture, TaskFuture, cancel_on_any_loop
 from ..errors import Closed, Unavailable, WrongLoop
 from .batch_sender import BatchSender
 from .claims import notify
@@ -267,9 +267,7 @@ class Dispatcher:
                 await self.claims.waiting.close()
                 await self.claim_ahead.close()
                 await self.claims.timers.close()
-                reads = [read for read in self._reads if read.get_loop() is asyncio.get_running_loop()]
-                for read in reads:
-                    read.cancel()
+                reads = cancel_on_any_loop(*self._reads)
                 await self.sender.drain(timeout)
             # Each read closes its own sockets, so it must end before the loop can stop.
             await asyncio.gather(*reads, return_exceptions=True)

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import aiohttp
 import orjson
 
-from ....call_future import cancel_tasks
+from ....call_future import cancel_on_any_loop
 from ....errors import ConfigError, MalformedReply, RqfastError, SchemaError, StatementError, Unavailable
 from ...base import Rows
 from .aiohttp_check import check_aiohttp
@@ -136,11 +136,10 @@ class RqliteClient:
 
     async def close(self) -> None:
         """End the lookups, and close all connections. The loop may stop right afterwards."""
-        tasks, loop = [*self.leaders.stop(), *self._probes.values()], asyncio.get_running_loop()
+        lookups = cancel_on_any_loop(*self.leaders.stop(), *self._probes.values())
         try:
-            # The session does not know a socket that is still connecting. Only its task can close it, and a task of
-            # an earlier loop will never run again.
-            await cancel_tasks(*(task for task in tasks if task.get_loop() is loop))
+            # The session does not know a socket that is still connecting. Only its task can close it.
+            await asyncio.gather(*lookups, return_exceptions=True)
         finally:
             self._timeouts.close()
             self._endpoints.clear()

@@ -338,11 +338,12 @@ class LeaderFinder:
                 return await self._ask_node(node, suspect, FULL_LOOKUP)
             return None
 
-        asked = [asyncio.create_task(ask(node)) for node in nodes]
-        try:
-            return any(await asyncio.gather(*asked))
-        finally:
-            await cancel_tasks(*asked)
+        # Without `return_exceptions`, a cancelled `gather` would end before each task has closed its socket.
+        answers = await asyncio.gather(*map(ask, nodes), return_exceptions=True)
+        for answer in answers:
+            if isinstance(answer, BaseException):
+                raise answer
+        return any(answers)
 
 
 def _remind(leaders: weakref.ref[LeaderFinder]) -> None:
