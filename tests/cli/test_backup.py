@@ -147,6 +147,7 @@ def test_swapped_arguments_do_not_replace_a_queue_by_its_backup(saved):
     done = backup("backup.db", "q.db")
     assert done.status == 1 and "backup.db looks like its backup" in done.err and "rqfast restore" in done.err
     assert events("q.db") == [*saved, 2]
+    assert backup("q.db").ok and events("backup.db") == [*saved, 2]
 
 
 def test_a_newer_backup_replaces_an_opened_copy_of_it():

@@ -11,11 +11,31 @@ import pytest
 import rqfast
 from tests.support.ports import HOST
 from tests.support.proxy import Proxy
+from tests.support.script import run_python
 from tests.support.views import CALL_SECONDS, queue_name
 
 pytestmark = [pytest.mark.slow, pytest.mark.steady_clock]
 
-LOOKUP, REFRESH = "rqfast: who leads", "rqfast: where the nodes are"
+LOOKUP, REFRESH, REQUEST = "rqfast: who leads", "rqfast: where the nodes are", "rqfast: request"
+
+# It needs a process of its own, because Python warns about the tasks of the closed loop when it frees them.
+CLOSE_AFTER_ITS_LOOP = """
+import asyncio, sys, rqfast
+
+async def start_to_read():
+    queue = await rqfast.connect_async(sys.argv[1], queue=sys.argv[2], hub=False, timeout=60)
+    queue.stats()
+    await asyncio.sleep(0)
+    return queue
+
+async def close():
+    await queue.close()
+
+loop = asyncio.new_event_loop()
+queue = loop.run_until_complete(start_to_read())
+loop.close()
+asyncio.run(close())
+"""
 
 
 @pytest.fixture
@@ -43,10 +63,16 @@ def running_tasks():
     return {task.get_name() for task in asyncio.all_tasks()}
 
 
-@pytest.mark.parametrize("running", [{LOOKUP}, {LOOKUP, REFRESH}], ids=["lookup", "refresh"])
-def test_no_task_outlives_close(proxies, running):
+@pytest.mark.parametrize(
+    ("running", "discover"),
+    [({LOOKUP}, True), ({LOOKUP, REFRESH}, True), ({REQUEST}, False)],
+    ids=["lookup", "refresh", "read"],
+)
+def test_no_task_outlives_close(proxies, running, discover):
+    options = {"queue": queue_name(), "hub": False, "timeout": CALL_SECONDS, "discover": discover}
+
     async def script():
-        async with rqfast.connect_async(url_of(proxies), queue=queue_name(), hub=False, timeout=CALL_SECONDS) as queue:
+        async with rqfast.connect_async(url_of(proxies), **options) as queue:
             await queue.publish("g", 1)
             vanish(proxies)
             stats = queue.stats()
@@ -81,6 +107,11 @@ def test_closing_on_a_second_loop_ends_a_read_of_the_first(proxies):
         asyncio.run(close())
         with pytest.raises(rqfast.Closed):
             first.get_loop().run_until_complete(stats)
+
+
+def test_closing_works_after_the_loop_of_a_read_was_closed(dev_server, tmp_path):
+    done = run_python(tmp_path, "-c", CLOSE_AFTER_ITS_LOOP, dev_server.url, queue_name())
+    assert done.returncode == 0, done.stderr
 
 
 def test_a_dropped_transport_warns_only_about_itself(proxies, caplog):
