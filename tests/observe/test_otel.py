@@ -184,7 +184,7 @@ def test_a_batch_has_a_link_to_each(embedded: Place, spans: Spans) -> None:
 def test_failures(spans: Spans) -> None:
     worker = rqfast.Worker(":memory:", hooks=[Tracing(spans.provider)])
 
-    @worker.subscriber(max_attempts=2, dead_letter="given up", groups=["g"])
+    @worker.subscriber(max_attempts=2, dead_letter="given up", backoff=0, groups=["g"])
     async def fails(event: Any) -> None:
         raise OSError("no disk")
 
@@ -280,7 +280,7 @@ def test_metrics() -> None:
     metering = Metering(provider)
     worker = rqfast.Worker(":memory:", hooks=[metering])
 
-    @worker.subscriber(name="sync", max_attempts=2, dead_letter=True)
+    @worker.subscriber(name="sync", max_attempts=2, backoff=0)
     def sync(what: str) -> None:
         if what == "fails":
             raise OSError("no")

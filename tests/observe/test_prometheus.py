@@ -45,7 +45,7 @@ def value(registry: Any, name: str, **labels: str) -> float | None:
 def test_what_a_worker_does(registry: Any) -> None:
     worker = rqfast.Worker(":memory:", hooks=[Metrics(registry)])
 
-    @worker.subscriber(group="g", name="sync")
+    @worker.subscriber(group="g", name="sync", backoff=0)
     def sync(what: str, ctx: Context) -> Outcome:
         if what == "fails" and ctx.attempt < 3:
             raise OSError("no")

@@ -272,9 +272,12 @@ def is_suspect(record, call):
     return len(crashes) > 1 and (not had_outcome or len(crashes) >= record.job.service.max_attempts)
 
 
+def default_backoff(record, call):
+    return min(2 ** (call.attempts[record] - 1), 300) if call.result == "failed" else 0
+
+
 def waits(world, service):
     """Yield each message that was ready for a call, since when it was, and when the call began."""
-    delay = max(RETRY_SECONDS, service.options.get("backoff", 0))
     for records in by_group(one for one in world.records.values() if one.job.service is service):
         free_at = 0.0
         for record in records:
@@ -285,6 +288,7 @@ def waits(world, service):
                     yield record, max([ready, *leased]), call.began
                 # A batch keeps its messages while it is split.
                 is_split = call.result == "failed" and service.batch > 1
+                delay = max(RETRY_SECONDS, service.options.get("backoff", default_backoff(record, call)))
                 ready = inf if is_split else max(free_at, call.ended + max(delay, record.job.sleep))
             free_at = max(free_at, record.ended)
 

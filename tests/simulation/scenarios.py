@@ -185,6 +185,9 @@ def drawn(seed):
     # This text leaves the seeds unchanged that `test_simulation.py` names.
     if (other := random.Random(f"failures 44 {seed}")).random() < 0.5:
         _add_failures(other, scenario)
+    for service in scenario.services:
+        if other.random() < 0.3:
+            service.options.setdefault("backoff", 0)
     return scenario
 
 

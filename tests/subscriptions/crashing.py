@@ -10,8 +10,8 @@ from tests.support.place import serving, until
 GROUPS = [f"g{n}" for n in range(4)]
 
 
-def capped(max_attempts):
-    return {"max_attempts": max_attempts, "dead_letter": True}
+def capped(max_attempts, backoff=0):
+    return {"max_attempts": max_attempts, "backoff": backoff}
 
 
 async def crash(queue):

@@ -67,7 +67,7 @@ class CrashMix:
             "concurrency": pick((1, 3, 10, 10)) if seed % 4 == 3 else pick((3, 10)),
             "prefix": (None, SHOP)[seed % 3 == 2],
             "max_attempts": pick((2, 2, 3)),
-            "dead_letter": True,
+            "backoff": 0,
             **(pick(({"prefetch": 0}, {"prefetch": 8}, {"run": 3}, {"run": 3, "prefetch": 6})) if seed % 2 else {}),
         }
         if seed % 8 in (0, 6) and seed:

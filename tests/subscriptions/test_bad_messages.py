@@ -29,19 +29,23 @@ def test_failures_slow_down_by_default(roles):
 
     with kit(lambda event: 1 / 0, worker, source=source) as test:
         test.publish(source or "a", 1)
-        assert len(test.handled) == 10
-        while len(test.handled) < 18:
-            test.advance(30)
-        delays = [one.delay for one in test.settled]
-        assert delays[:9] == [0] * 9 and 0 < delays[9] < delays[10] < delays[14] < delays[17] <= 30
+        assert len(test.handled) == 1
+        while len(test.handled) < 12:
+            test.advance(60)
+        for failures, one in enumerate(test.settled):
+            assert 0.75 <= one.delay / min(2**failures, 300) <= 1
+        assert test.counts.handled == 0
 
 
-def test_an_explicit_retry_is_immediate_and_ends_a_row_of_failures():
+@pytest.mark.parametrize(
+    "options", [None, {"backoff": 0}, {"on_error": lambda *_: Retry()}], ids=["Retry", "backoff", "on_error"]
+)
+def test_a_retry_is_immediate_if_the_user_says_so(options):
     async def handle(event, ctx):
-        assert ctx.attempt % 9 == 0 or ctx.attempt > 27
+        assert options is None or ctx.attempt == 40
         return Retry() if ctx.attempt < 40 else None
 
-    with kit(handle) as test:
+    with kit(handle, **options or {}) as test:
         test.publish("a", 1)
         assert test.counts.acked == 1
 
@@ -62,7 +66,7 @@ def test_a_stray_cancellation_changes_no_outcome(fails, options):
         cancel()
         assert not fails
 
-    with kit(handle, max_attempts=3, dead_letter=True, concurrency=1, on_error=cancel, **options) as test:
+    with kit(handle, max_attempts=3, backoff=0, concurrency=1, on_error=cancel, **options) as test:
         test.publish("a", 1)
         test.publish("a", 2)
         test.assert_handled(attempts=[1, 2, 3] * 2 if fails else [1, 1])
@@ -75,7 +79,7 @@ def test_a_message_does_not_fail_its_batch_forever(options):
 
     with kit(handle, batch=10, **options) as test:
         test.transport.publish_many([(f"g{n}", n) for n in range(10)])
-        test.idle()
+        test.advance(3)
         assert test.counts.acked == 9
 
 

@@ -95,7 +95,7 @@ def test_the_same_if_the_database_refuses_the_statements(place, depth):
 
     async def scenario():
         await fill(place, 16, 16)
-        return await burst(place, store, batch=16, run=depth, backoff=600, on_error=lambda *_: Dead("no"), **capped(5))
+        return await burst(place, store, batch=16, run=depth, on_error=lambda *_: Dead("no"), **capped(5, backoff=600))
 
     assert run(scenario()).dead == 1
     assert place.sql(f"SELECT n FROM {table} ORDER BY n") == [(n,) for n in range(16) if n != 5]
@@ -107,7 +107,7 @@ def test_the_same_for_rows_of_a_table(embedded_place, roles):
     table.make()
     for number in range(16):
         table.add("g" if roles else f"g{number}", payload=str(number))
-    options = {"batch": 16, "max_attempts": 3, "dead_letter": "dead"}
+    options = {"batch": 16, "max_attempts": 3, "dead_letter": "dead", "backoff": 0}
     assert run(burst(embedded_place, Target(bad={5}), table.box(**roles), **options)).acked == 15
     assert table.rows("target,payload") == [("dead", "5")]
 
@@ -121,7 +121,7 @@ def test_one_attempt_is_one_call():
 
 def test_without_runs_the_first_failures_retry_the_whole_batch():
     target = Target(bad={0})
-    with kit(target, batch=16, backoff=10, **capped(5)) as test:
+    with kit(target, batch=16, **capped(5, backoff=10)) as test:
         publish(test, 16, 16)
         test.advance(11)
         assert target.take_sizes() == [16, 16]
@@ -133,7 +133,7 @@ def test_without_runs_the_first_failures_retry_the_whole_batch():
 @each_outcome
 def test_a_bad_message_neither_stops_nor_reorders_other_groups(depth, outcome):
     target = Target(bad={0})
-    with kit(target, batch=500, run=depth, backoff=60, on_error=lambda *_: outcome, **capped(5)) as test:
+    with kit(target, batch=500, run=depth, on_error=lambda *_: outcome, **capped(5, backoff=60)) as test:
         publish(test, 45, 9)
         if depth is None and outcome in (None, Retry(60)):
             test.advance(121)
@@ -171,7 +171,7 @@ def test_a_healthy_group_among_failing_ones_is_served(depth, outcome, healthy):
 @each_outcome
 def test_no_outcome_of_on_error_makes_many_calls_in_an_outage(depth, groups, outcome):
     target = Target(is_down=True)
-    with kit(target, batch=100, run=depth, backoff=60, on_error=lambda *_: outcome, **capped(8)) as test:
+    with kit(target, batch=100, run=depth, on_error=lambda *_: outcome, **capped(8, backoff=60)) as test:
         publish(test, 100, groups)
         assert len(target.calls[0]) == 100 and len(target.take_sizes()) <= MAX_CALLS
         # What was behind a moved message comes again at once, as a batch of its own.
@@ -190,7 +190,7 @@ def test_no_outcome_of_on_error_makes_many_calls_in_an_outage(depth, groups, out
 @pytest.mark.parametrize(("outcome", "attempts"), [(Dead("no"), 9), (None, 3)], ids=["on_error", "last attempt"])
 def test_an_outage_makes_few_dead_letters(depth, outcome, attempts):
     target = Target(is_down=True)
-    with kit(target, batch=100, run=depth, backoff=60, on_error=lambda *_: outcome, **capped(attempts)) as test:
+    with kit(target, batch=100, run=depth, on_error=lambda *_: outcome, **capped(attempts, backoff=60)) as test:
         publish(test, 100, 100)
         test.advance(4 * 60 + 1)
         target.is_down = False
@@ -246,7 +246,7 @@ def test_a_failed_call_is_logged_once(place, caplog, attempts, is_refused, on_er
         return insert(table, [-1])
 
     run(fill(place, 30, 30))
-    counts = run(burst(place, store, batch=30, backoff=600, on_error=on_error, **capped(attempts)))
+    counts = run(burst(place, store, batch=30, on_error=on_error, **capped(attempts, backoff=600)))
     assert (counts.dead if attempts == 1 else counts.retried) == 30
     [line] = [one for one in caplog.messages if "failed" in one or "on_error" in one]
     assert "a batch of 30 messages" in line
@@ -262,7 +262,7 @@ def test_on_error_cannot_keep_a_batch_behind_one_message_forever():
 @each_form
 def test_a_target_that_is_down_gets_few_calls_and_then_a_full_batch(embedded_place, depth):
     target, place = Target(is_down=True), embedded_place
-    options = {"batch": 500, "run": depth, "backoff": Exponential(first=600, most=6000), **capped(9)}
+    options = {"batch": 500, "run": depth, **capped(9, backoff=Exponential(first=600, most=6000))}
 
     async def scenario():
         await fill(place, 500, 500)

@@ -58,7 +58,9 @@ def test_a_decoder_without_memory_is_retried(batch):
     def handle_list(events: list):
         pass
 
-    with kit(handle_list if batch else print, batch=batch, decode=decode, on_undecodable=Drop(), **capped(2)) as test:
+    with kit(
+        handle_list if batch else print, batch=batch, decode=decode, on_undecodable=Drop(), max_attempts=2
+    ) as test:
         test.publish("a", 1)
         is_full = False
         test.advance(31)

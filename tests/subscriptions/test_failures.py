@@ -320,7 +320,7 @@ def test_a_backoff_that_fails(place: Place, caplog: pytest.LogCaptureFixture) ->
 
     with caplog.at_level(logging.ERROR, "rqfast.worker"):
         run(scenario())
-    assert "backoff= failed, retrying now" in caplog.text
+    assert "backoff= failed, retrying in" in caplog.text
 
 
 # -- payloads that cannot be decoded ----------------------------------------------------------------------
@@ -967,9 +967,7 @@ def test_a_subscription_without_a_cap_says_so_once_at_the_start(
     with caplog.at_level(logging.INFO, "rqfast.worker"):
         run(scenario())
     lines = [one.getMessage() for one in caplog.records if "max_attempts" in one.getMessage()]
-    assert lines == [
-        "uncapped: max_attempts= and dead_letter= are not set, so a message that keeps failing blocks its group"
-    ]
+    assert lines == ["uncapped: max_attempts= is not set, so a message that keeps failing blocks its group"]
 
 
 async def _nothing(payload: Any) -> None:

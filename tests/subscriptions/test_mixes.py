@@ -16,7 +16,7 @@ from math import inf
 
 import pytest
 
-from rqfast import Context
+from rqfast import Context, Exponential
 from tests.subscriptions import mix_crash_rules, mix_process
 from tests.subscriptions.crashing import make_suspects
 from tests.subscriptions.mix_crashes import CrashMix
@@ -90,8 +90,9 @@ def nothing_happens_before_its_time(mix):
 def nothing_spins(mix):
     for job in mix.jobs:
         failures = [call for call in job.calls if call.result == "error"]
-        for call, following in pairwise(failures[9:]):
-            assert following.at > call.at + 0.1, following
+        # A batch is split without a delay.
+        for call, following in pairwise(failures[9 if "batch" in mix.options else 0 :]):
+            assert following.at > call.at + 0.7, following
 
 
 def no_older_value_follows_a_replacement(mix):
@@ -164,7 +165,7 @@ MUTANTS = {
         leave_steps_open,
         a_step_that_succeeds_runs_once,
     ),
-    "failures are retried at once": ("worker.settle.failures.default_delay", lambda _: 0.0, nothing_spins),
+    "failures are retried at once": ("worker.backoff.DEFAULT_BACKOFF", Exponential(first=0), nothing_spins),
     "claimed messages do not expire": (
         "dispatch.claims.holding.has_expired",
         lambda _: False,

@@ -46,7 +46,7 @@ def test_the_cause_of_a_failure_is_found(place, how):
     async def scenario():
         table, worker = make_table(place), place.worker()
 
-        @worker.subscriber(batch=50, run=50, max_attempts=2, dead_letter=True)
+        @worker.subscriber(batch=50, run=50, max_attempts=2, backoff=0)
         def handle(numbers: list[int]):
             if how == "raises" and -1 in numbers:
                 raise ValueError("no such meter")
@@ -88,7 +88,7 @@ def test_any_mix_of_outcomes_keeps_the_order(place, seed, has_hooks):
             others = {"drop": Drop(), "dead": Dead("no"), "publish": Ack(publish=[("sent", number)])}
             return others.get(kinds[number])
 
-        @worker.subscriber(prefix="g", batch=40, run=20, concurrency=80, max_attempts=3, dead_letter=True)
+        @worker.subscriber(prefix="g", batch=40, run=20, concurrency=80, max_attempts=3, backoff=0)
         async def handle(numbers: list[int], contexts: list[Context]):
             pairs = [(number, ctx.attempt) for number, ctx in zip(numbers, contexts, strict=True)]
             if any(kinds[number] == "raise" and attempt == 1 for number, attempt in pairs):

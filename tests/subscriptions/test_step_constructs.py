@@ -81,7 +81,7 @@ def test_a_step_runs_once_if_its_neighbour_fails(together, own_loop):
     async def handle(order, ctx):
         await together(ctx.step("charge", charge), ctx.step("reserve", reserve, ctx.attempt))
 
-    with kit((lambda order, ctx: asyncio.run(handle(order, ctx))) if own_loop else handle) as test:
+    with kit((lambda order, ctx: asyncio.run(handle(order, ctx))) if own_loop else handle, backoff=0) as test:
         test.publish("a", 1)
         assert (charge.calls, test.counts.failed, test.counts.acked) == (1, 2, 1)
 
@@ -196,7 +196,7 @@ def test_a_step_that_a_pool_began_after_the_error_is_continued_by_the_next_attem
                     future.result()
                 return
 
-    with kit(handle) as test:
+    with kit(handle, backoff=0) as test:
         test.publish("a", 1)
         assert (calls, test.counts.failed, test.counts.acked) == ({"charge": 1, "ship": 2}, 1, 1)
 

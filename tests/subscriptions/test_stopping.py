@@ -136,7 +136,7 @@ def test_run_returns_counts_when_a_thread_calls_stop(place: Place) -> None:
     async def scenario() -> None:
         worker = place.worker()
 
-        @worker.subscriber()
+        @worker.subscriber(backoff=0)
         def handle(number: int) -> None:
             assert number != 1, "the first time"
 

@@ -50,7 +50,7 @@ def test_a_crash_uses_none_of_max_attempts(place, options):
             await crash(queue)
             await queue.nack(await queue.claim())
             await crash(queue)
-        return await burst(place, fail, backoff=lambda attempt: delays.append(attempt) or 0, **capped(3), **options)
+        return await burst(place, fail, **capped(3, lambda attempt: delays.append(attempt) or 0), **options)
 
     assert run(scenario()).dead == 1
     assert (attempts, delays) == ([4, 5], [2, 3])
@@ -384,6 +384,6 @@ def test_rows_have_their_own_counts_of_crashes_and_failures(place, table):
         for _ in range(2):
             await crash_in_slots(place, ALL, table, table.box())
         await crash_in_slots(place, 1, table, table.box().group("g0"))
-        return await burst(place, fail, table.box(), max_attempts=2, dead_letter="dead")
+        return await burst(place, fail, table.box(), max_attempts=2, dead_letter="dead", backoff=0)
 
     assert run(scenario()).dead == ALL and calls == {"g1": 2, "g2": 2, "g3": 2}

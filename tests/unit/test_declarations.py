@@ -34,8 +34,8 @@ def refusal(make: Callable[[], Any]) -> str:
 
 def refused(handler: Any, source: Any = None, **options: Any) -> str:
     """Return the error, which is the same for both forms."""
-    by_hand = refusal(lambda: Subscription(source, handler, **options))
     worker = Worker(NOWHERE)
+    by_hand = refusal(lambda: worker.add(Subscription(source, handler, **options)))
     decorated = refusal(lambda: worker.subscriber(source, **options)(handler))
     assert by_hand == decorated
     assert worker.subscriptions == []
@@ -66,10 +66,9 @@ def refused(handler: Any, source: Any = None, **options: Any) -> str:
         ({"run": 0}, "run must be an int of 1 or more, got 0"),
         ({"run": 10, "max_attempts": 1, "dead_letter": True}, "run= needs max_attempts= of 2 or more"),
         ({"max_attempts": 0, "dead_letter": True}, "max_attempts must be an int of 1 or more, got 0"),
-        ({"max_attempts": 3}, "max_attempts= needs dead_letter="),
         ({"max_attempts": 3, "dead_letter": False}, "max_attempts= needs dead_letter="),
         ({"dead_letter": True}, "dead_letter= needs max_attempts="),
-        ({"dead_letter": "graves"}, "dead_letter= needs max_attempts="),
+        ({"group": "a", "dead_letter": "graves"}, "dead_letter= needs max_attempts="),
         ({"max_attempts": 3, "dead_letter": 7}, "dead_letter must be True (the dead letters of the queue)"),
         ({"max_attempts": 3, "dead_letter": ""}, "dead_letter"),
         (
@@ -194,7 +193,8 @@ def test_backoffs() -> None:
         10,
         10,
     ]
-    assert Subscription(None, handle).retry_delay(7) == 0
+    assert 48 <= Subscription(None, handle).retry_delay(7) <= 64
+    assert Subscription(None, handle, backoff=0).retry_delay(7) == 0
     assert Subscription(None, handle, backoff=lambda attempt: attempt * 2).retry_delay(7) == 14
     for _ in range(100):
         assert 0.5 <= Exponential(first=1, jitter=0.5).delay(1) <= 1

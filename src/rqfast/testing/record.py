@@ -185,7 +185,7 @@ class DeliveryLog(Hooks):
             if count >= MAX_DELIVERIES_PER_TICK:
                 raise AssertionError(
                     f"message {seq} was delivered {count} times without a delay: {self.describe(seq)}; set backoff= of "
-                    f"{name!r} to add a delay, or max_attempts= and dead_letter= to give up"
+                    f"{name!r} to add a delay, or max_attempts= to give up"
                 )
 
 

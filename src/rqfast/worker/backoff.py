@@ -11,9 +11,6 @@ from ..arguments import validation
 from ..errors import ConfigError
 from ..messages import Duration
 
-# How often a message can fail in a row before it is delayed even without a back-off.
-QUICK_FAILURES = 10
-
 
 @dataclass(frozen=True, slots=True)
 class Exponential:
@@ -56,20 +53,20 @@ Backoff: TypeAlias = Exponential | Duration | Callable[[int], Duration]
 """An `Exponential`, a number of seconds, or a function from the attempt (1, 2, ..) to seconds."""
 
 
+DEFAULT_BACKOFF = Exponential()
+
+
 def as_backoff(value: Backoff | None) -> Callable[[int], float]:
-    """Convert the option `backoff` to a function from the attempt to seconds. None means no delay.
+    """Convert the option `backoff` to a function from the attempt to seconds. None means `DEFAULT_BACKOFF`.
 
     Raises:
         ConfigError: the value is not a back-off.
     """
+    if value is None:
+        return DEFAULT_BACKOFF.delay
     if isinstance(value, Exponential):
         return value.delay
     if callable(value):
         return lambda attempt: validation.seconds(value(attempt), "backoff")
-    seconds = 0.0 if value is None else validation.option_seconds(value, "backoff", positive=False)
+    seconds = validation.option_seconds(value, "backoff", positive=False)
     return lambda attempt: seconds
-
-
-def default_delay(failures: int) -> float:
-    """Return the seconds to wait after this many failures in a row, if nothing else would end the retries."""
-    return 0.0 if failures < QUICK_FAILURES else Exponential(first=0.5, most=30).delay(failures - QUICK_FAILURES + 1)

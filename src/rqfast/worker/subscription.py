@@ -9,6 +9,8 @@ import types
 import typing
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
+from copy import copy
+from types import EllipsisType
 from typing import Any, NamedTuple, Self, TypedDict
 
 from ..arguments import validation
@@ -60,6 +62,27 @@ class SubscriptionOptions(JobOptions, total=False):
     name: str | None
 
 
+class RetryDefaults(NamedTuple):
+    """The options of a `Worker` that its subscriptions take unless they have their own."""
+
+    max_attempts: int | None = None
+    dead_letter: bool | str | Inbox | None = None
+    backoff: Backoff | None = None
+
+    def checked(self) -> Self:
+        """Return the defaults, or raise `ConfigError` if no subscription could use them."""
+        _optional_count(self.max_attempts, "max_attempts")
+        as_backoff(self.backoff)
+        if not (self.dead_letter is None or self.dead_letter is True or isinstance(self.dead_letter, str | Inbox)):
+            raise ConfigError(
+                "dead_letter must be True (the dead letters of the queue), the name of a group or an Inbox, "
+                f"got {type(self.dead_letter).__name__}"
+            )
+        if isinstance(self.dead_letter, str):
+            validation.option_name(self.dead_letter, "dead_letter")
+        return self
+
+
 class Subscription(OldSubscription):
     """A source of messages and their handler. `@worker.subscriber` creates one.
 
@@ -86,11 +109,12 @@ class Subscription(OldSubscription):
             claimed for a free handler. By default, the worker holds what its handlers finish in a round trip
             and 50 ms.
         max_attempts: after how many failed attempts a message goes to `dead_letter`. So does one that is interrupted
-            by more crashes than this.
+            by more crashes than this. By default, as many as the worker says. With None, a message that keeps failing
+            blocks its group, whatever the worker says.
         dead_letter: where such messages go. True means the dead letters of the queue, a str another group, and an
-            `Inbox` a table with the same columns.
+            `Inbox` a table with the same columns. By default, where the worker says, or else to the dead letters.
         backoff: how long the group waits after a failure: seconds, an `Exponential`, or a function of the attempt.
-            Without it and without `max_attempts`, the delay grows after ten failures in a row, up to 30 seconds.
+            By default, as long as the worker says, or else `Exponential()`. With 0, the message is retried at once.
         timeout: how long one call of the handler can take, in seconds. An async handler is then cancelled and fails
             with TimeoutError. A plain function cannot be cancelled, so it is reported, and its group waits.
         on_error: `on_error(error, context)` returns the outcome of a failure, or None for the default one.
@@ -121,7 +145,7 @@ class Subscription(OldSubscription):
         batch: int | None = None,
         run: int | None = None,
         prefetch: int | None = None,
-        max_attempts: int | None = None,
+        max_attempts: int | EllipsisType | None = ...,
         dead_letter: Any = None,
         backoff: Backoff | None = None,
         timeout: Duration | None = None,
@@ -146,16 +170,13 @@ class Subscription(OldSubscription):
         self.run: int | None = _optional_count(run, "run")
         self.prefetch: int = _checked_prefetch(prefetch)
         self._adapts = prefetch is None
-        self.max_attempts: int | None = _optional_count(max_attempts, "max_attempts")
-        self.dead_letter: Any = None if dead_letter is False else dead_letter
-        self.backoff = backoff
-        self.retry_delay: Callable[[int], float] = as_backoff(backoff)
+        self._own_retries = max_attempts, dead_letter, backoff
         self.timeout: float | None = None if timeout is None else validation.option_seconds(timeout, "timeout")
         self.on_error = on_error
         self.on_undecodable = on_undecodable
         self.transactional = transactional
         self._check_options()
-        self._check_dead_letter()
+        self._set_retries(RetryDefaults())
         validation.option_callable(decode, "decode")
         self._decode = decode
         self._has_own_decoder = decode is not None
@@ -208,31 +229,53 @@ class Subscription(OldSubscription):
                 f"{self.name}: batch= and transactional=True cannot be combined; return one Ack(publish=[..], "
                 "with_statements=[..]) for the whole batch, or a list with one for each message"
             )
-        if self.run is not None:
-            self._check_run()
+        if self.run is not None and self.address is not None:
+            raise ConfigError(f"{self.name}: run= is only for the queue, not for tables")
+
+    def _set_retries(self, defaults: RetryDefaults) -> None:
+        """Set `max_attempts`, `dead_letter` and `backoff`, and check those rules that no later default can satisfy."""
+        limit, target, backoff = self._own_retries
+        limit = defaults.max_attempts if isinstance(limit, EllipsisType) else limit
+        if target is None and limit is not None:
+            # A table cannot use the dead letters of the queue.
+            target = defaults.dead_letter or (True if self.address is None else None)
+        self.max_attempts: int | None = _optional_count(limit, "max_attempts")
+        self.dead_letter: Any = None if target is False else target
+        self.backoff = defaults.backoff if backoff is None else backoff
+        self.retry_delay: Callable[[int], float] = as_backoff(self.backoff)
+        self._check_single_attempt()
+        self._check_dead_letter()
+
+    def _for_worker(self, defaults: RetryDefaults) -> Self:
+        """Return the subscription with the defaults of a worker. If it has some, this is a copy for that worker."""
+        result = self
+        if defaults != RetryDefaults():
+            result = copy(self)
+            result._set_retries(defaults)
+        if result.max_attempts is not None and result.dead_letter is None:
+            place = "dead_letter=True means the dead letters of the queue"
+            if self.address is not None:
+                place = "pass another group of the table, an Inbox with the same columns, or else max_attempts=None"
+            raise ConfigError(
+                f"{self.name}: max_attempts= needs dead_letter=, which says where failing messages go; {place}"
+            )
+        if result.dead_letter is not None and result.max_attempts is None:
+            raise ConfigError(f"{self.name}: dead_letter= needs max_attempts=, which says when a message goes there")
+        return result
+
+    def _check_single_attempt(self) -> None:
         if self.prefetch and self.max_attempts == 1:
             raise ConfigError(
                 f"{self.name}: prefetch= needs max_attempts= of 2 or more, because a crash counts as an attempt of "
                 "each claimed message"
             )
-
-    def _check_run(self) -> None:
-        if self.address is not None:
-            raise ConfigError(f"{self.name}: run= is only for the queue, not for tables")
-        if self.max_attempts == 1:
+        if self.run is not None and self.max_attempts == 1:
             raise ConfigError(
                 f"{self.name}: run= needs max_attempts= of 2 or more, because a crash counts as an attempt of each "
                 "message of the run"
             )
 
     def _check_dead_letter(self) -> None:
-        if self.max_attempts is not None and self.dead_letter is None:
-            raise ConfigError(
-                f"{self.name}: max_attempts= needs dead_letter=, which says where failing messages go; "
-                "dead_letter=True means the dead letters of the queue"
-            )
-        if self.dead_letter is not None and self.max_attempts is None:
-            raise ConfigError(f"{self.name}: dead_letter= needs max_attempts=, which says when a message goes there")
         if self.address is not None:
             if self.max_attempts is not None and not self.address.inbox.has("attempt"):
                 table = self.address.inbox.table

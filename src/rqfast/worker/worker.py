@@ -18,6 +18,7 @@ from ..arguments.schedules import Rule
 from ..encoding.process_bound import ProcessBound
 from ..errors import ConfigError, InvalidMessage, RqfastError
 from ..hooks import Event, Hooks, call_hooks, validate_hooks
+from ..inbox.table import Inbox
 from ..messages import Duration, Header
 from ..old_forms import OldWorker, is_real
 from ..sql.names import check_queue, queue_of
@@ -25,6 +26,7 @@ from ..texts.redaction import redact_options, redact_url
 from ..transport.aio import AsyncTransport, PendingConnection
 from ..transport.connect import TRANSPORT_OPTIONS, connect_async
 from ..transport.types import WorkerOptions
+from .backoff import Backoff
 from .call.threads import run_on_loop
 from .lifecycle.executor import lasting_executor
 from .lifecycle.running_worker import RunningWorker
@@ -32,7 +34,7 @@ from .lifecycle.schedules import Schedule, with_payload
 from .lifecycle.signals import stop_on_signals
 from .outcomes import Counts, HandlerResult
 from .settle.failures import is_task_cancelled
-from .subscription import JobOptions, Subscription, SubscriptionOptions, name_of
+from .subscription import JobOptions, RetryDefaults, Subscription, SubscriptionOptions, name_of
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -42,7 +44,15 @@ H = TypeVar("H", bound=Callable[..., HandlerResult | Awaitable[HandlerResult]])
 # These options belong to the queue, not to the connection.
 QUEUE_OPTIONS = ("queue", "encode", "decode", "compress")
 
-WORKER_OPTIONS = TRANSPORT_OPTIONS | {"name", "version", "concurrency", "visibility", "grace", "hooks"}
+WORKER_OPTIONS = TRANSPORT_OPTIONS | {
+    "name",
+    "version",
+    "concurrency",
+    "visibility",
+    "grace",
+    "hooks",
+    *RetryDefaults._fields,
+}
 
 # The queue of a worker that serves only tables. It holds no messages, only what the requests need.
 TABLES_ONLY = "inbox"
@@ -70,6 +80,9 @@ class Worker(OldWorker, ProcessBound):
         visibility: the length of a lease in seconds. The worker extends it while a handler runs. After a crash, the
             group waits until the lease ends.
         grace: how long handlers can take to end when the worker stops, in seconds.
+        max_attempts: the default for its subscriptions and jobs. See `Subscription`, also for the next two.
+        dead_letter: the default for those of them that have a `max_attempts`.
+        backoff: the default for all of them.
         hooks: called for what happens to messages. (Messages published through an open transport are reported to that
             transport's own hooks.)
         **options: options of the transport, see `connect`.
@@ -94,6 +107,9 @@ class Worker(OldWorker, ProcessBound):
         concurrency: int = 10,
         visibility: Duration = 30.0,
         grace: Duration = 10.0,
+        max_attempts: int | None = None,
+        dead_letter: bool | str | Inbox | None = None,
+        backoff: Backoff | None = None,
         hooks: Iterable[Hooks] = (),
         **options: Unpack[WorkerOptions],
     ) -> None:
@@ -123,6 +139,7 @@ class Worker(OldWorker, ProcessBound):
         self.concurrency: int = validation.option_count(concurrency, "concurrency")
         self.visibility: float = validation.option_seconds(visibility, "visibility")
         self.grace: float = validation.option_seconds(grace, "grace", positive=False)
+        self._retry_defaults = RetryDefaults(max_attempts, dead_letter, backoff).checked()
         self.hooks: tuple[Hooks, ...] = validate_hooks(hooks)
         self.subscriptions: list[Subscription] = []
         self.schedules: list[Schedule] = []
@@ -213,13 +230,14 @@ class Worker(OldWorker, ProcessBound):
         return declare
 
     def add(self, subscription: Subscription) -> Subscription:
-        """Add a subscription."""
+        """Add a subscription, and return it. If the worker has defaults for it, that is a copy with these defaults."""
         if not isinstance(subscription, Subscription):
             raise ConfigError(f"a worker needs a Subscription, got {type(subscription).__name__}")
         if any(one.name == subscription.name for one in self.subscriptions):
             raise ConfigError(f"there is already a subscription {subscription.name!r}; pass name= to one of them")
         if self._run is not None:
             raise RqfastError("subscriptions must be declared before the worker runs")
+        subscription = subscription._for_worker(self._retry_defaults)
         self.subscriptions.append(subscription)
         return subscription
 

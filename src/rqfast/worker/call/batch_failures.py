@@ -83,8 +83,7 @@ class BatchFailures:
         outcome = await self._choose(delivery, error)
         if not outcome.is_final:
             return retry_for(error, outcome.delay, outcome.count and not self._policy.gives_up(delivery, outcome))
-        has_backoff = self._subscription.backoff is not None
-        return retry_for(error, self._policy.retry(delivery, error, self._delays).delay if has_backoff else 0.0, False)
+        return retry_for(error, self._policy.retry(delivery, error, self._delays).delay, False)
 
     async def _choose(self, delivery: Delivery, error: BaseException) -> Outcome:
         return await self._policy.ask_on_error(delivery, error) or self._policy.retry(delivery, error, self._delays)

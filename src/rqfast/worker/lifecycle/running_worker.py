@@ -179,8 +179,7 @@ class RunningWorker:
             await consumer.source.check()
             if consumer.subscription.max_attempts is None and consumer.subscription.fifo:
                 log.warning(
-                    "%s: max_attempts= and dead_letter= are not set, so a message that keeps failing blocks its group",
-                    consumer.name,
+                    "%s: max_attempts= is not set, so a message that keeps failing blocks its group", consumer.name
                 )
         warn_about_overlaps(self._worker.subscriptions, self._worker.schedules, self._worker._overlapping)
         await store_schedules(self.transport, self._worker.name, self._worker.schedules)

@@ -14,7 +14,7 @@ from ...encoding.json_forms import ORJSON_NO_MEMORY
 from ...errors import ZstdMissing
 from ...messages import NOT_TRIED_AGAIN
 from ...texts.text import describe_exception, describe_for_log, handler_exc_info
-from ..backoff import default_delay
+from ..backoff import DEFAULT_BACKOFF
 from ..context import Context
 from ..delivery import Delivery
 from ..outcomes import Ack, Counts, Dead, Outcome, Retry, as_outcome
@@ -134,17 +134,16 @@ class FailurePolicy:
 
     def retry(self, delivery: Delivery, error: BaseException, delays: dict[int, float] | None = None) -> Retry:
         """Return the usual outcome of a failure. Messages with the same `delays` and attempt get the same delay."""
-        subscription = self._subscription
-        delay = 0.0 if subscription.max_attempts else default_delay(self._failures_in_a_row(delivery))
+        attempt = self.attempt(delivery)
         try:
-            if subscription.backoff is not None:
-                delay = subscription.retry_delay(self.attempt(delivery))
+            delay = self._subscription.retry_delay(attempt)
         except BaseException as failure:
             if not is_failure(failure):
                 raise
+            delay = DEFAULT_BACKOFF.delay(attempt)
             log.exception("%s: backoff= failed, %s", self._name, Retry(delay).action)
         if delays is not None:
-            delay = delays.setdefault(self.attempt(delivery), delay)
+            delay = delays.setdefault(attempt, delay)
         return retry_for(error, delay, not delivery.is_outage(error))
 
     async def ask_on_error(self, delivery: Delivery, error: BaseException) -> Outcome | None:
