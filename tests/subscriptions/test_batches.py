@@ -138,28 +138,25 @@ def test_a_batch_holds_one_message_of_a_group(place: Place) -> None:
     run(scenario())
 
 
-@pytest.mark.parametrize("wrong", ["raised", "False", "too few", "no outcome"])
+@pytest.mark.parametrize("wrong", ["raised", "False", "too many"])
 def test_a_batch_that_fails_fails_each_of_its_messages(place: Place, wrong: str) -> None:
     async def scenario() -> None:
         worker = place.worker()
 
-        @worker.subscriber(batch=3, concurrency=3, max_attempts=2, dead_letter=True)
+        @worker.subscriber(batch=3, concurrency=3, max_attempts=2, backoff=0)
         async def handle(numbers: list[int]) -> Any:
             if wrong == "raised":
                 raise ValueError("all of them")
-            return [] if wrong == "too few" else [wrong != "False" and "done"] * len(numbers)
+            return [None] * 4 if wrong == "too many" else [False] * len(numbers)
 
         await publish(place, *((f"g{n}", n) for n in range(3)))
         async with serving(worker), place.connect() as transport:
             await until(lambda: worker.counts.dead == 3, "three dead letters")
             # In the last attempt, two calls with several messages raise before each has failed alone.
-            failed, retried = {"raised": (8, 3), "False": (6, 3)}.get(wrong, (3, 0))
-            assert (worker.counts.failed, worker.counts.retried) == (failed, retried)
+            assert (worker.counts.failed, worker.counts.retried) == (6 if wrong == "False" else 8, 3)
             dead = await transport.dead_letters()
-        assert [one.reason for one in dead] == ["failed after 2 attempts" if retried else "no outcome"] * 3
-        said = {"raised": "all of them", "False": "got bool", "too few": "3 messages, got 0", "no outcome": "got str"}[
-            wrong
-        ]
+        assert [one.reason for one in dead] == ["failed after 2 attempts"] * 3
+        said = {"raised": "all of them", "False": "returned False", "too many": "messages, got 4"}[wrong]
         assert all(one.error is not None and said in one.error for one in dead)
 
     run(scenario())

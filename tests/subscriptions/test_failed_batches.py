@@ -312,11 +312,11 @@ def test_the_outcome_of_a_call_is_saved_when_it_returns(place, depth):
 
 
 @each_form
-def test_a_wrong_value_in_a_list_affects_only_its_message(depth):
+def test_false_in_a_list_affects_only_its_message(depth):
     async def send(numbers: list[int], contexts: list[Context]):
         return [Ack(), True, False, None] if contexts[0].attempt == 1 else None
 
     with kit(send, batch=4, run=depth, **capped(5)) as test:
         publish(test, 4, 4)
         assert [one.payload for one in test.handled] == [0, 1, 2, 3, 2]
-        assert [(one.event, one.reason) for one in test.transport.dead_letters()] == [(1, "no outcome")]
+        assert (test.counts.acked, test.counts.failed) == (4, 1)

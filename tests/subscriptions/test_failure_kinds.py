@@ -1,4 +1,4 @@
-"""Values that are no outcome, a lack of memory, and the context variables of a failure."""
+"""Return values that are no outcome, a lack of memory, and the context variables of a failure."""
 
 from __future__ import annotations
 
@@ -12,38 +12,95 @@ import orjson
 import pytest
 
 import rqfast
-from rqfast import Ack, Context, Drop, Retry
+from rqfast import Ack, Context, Dead, Drop, Retry, RetryAfter
 from tests.subscriptions.crashing import capped
 from tests.subscriptions.workers import burst, fill, kit
 from tests.support.place import run
 
 
-@pytest.mark.parametrize("options", [{}, {"run": 5}, {"timeout": 60}], ids=str)
-@pytest.mark.parametrize(
-    ("value", "calls"),
-    [(True, 1), ({"status": "sent"}, 1), (0, 1), ([], 1), (Ack, 1), (False, 5), (Retry, 5), (OSError(), 5)],
-    ids=repr,
+def returning(value, is_plain, is_batch):
+    def plain(event):
+        return value
+
+    async def waits(event):
+        return value
+
+    handler = plain if is_plain else waits
+    handler.__annotations__ = {"event": list if is_batch else int}
+    return handler
+
+
+each_way = pytest.mark.parametrize(
+    "options", [{}, {"run": 5}, {"timeout": 60}, {"batch": 4}, {"batch": 4, "run": 4}], ids=str
 )
-def test_finished_work_is_not_repeated_for_its_return_value(embedded_place, options, value, calls):
+
+
+@each_way
+@pytest.mark.parametrize("is_plain", [False, True])
+@pytest.mark.parametrize("value", [True, {"status": "sent"}, 0, "", [], [7, 8, 9], Ack, Drop], ids=repr)
+def test_a_handler_that_returns_a_value_has_succeeded(embedded_place, options, is_plain, value):
     run(fill(embedded_place, 2, 1))
-    counts = run(burst(embedded_place, lambda event: value, **capped(5), **options))
-    assert (counts.claimed, counts.dead) == (2 * calls, 2)
+    counts = run(burst(embedded_place, returning(value, is_plain, "batch" in options), **options))
+    assert (counts.claimed, counts.dropped if value is Drop else counts.acked, counts.failed) == (2, 2, 0)
 
 
-def test_a_value_is_treated_like_an_undecodable_message():
-    def handle(has_effects: bool, ctx: Context):
-        if has_effects:
-            ctx.publish(("mails", 1))
-        return True
+MISTAKES = {
+    "False": False,
+    "the class Retry": Retry,
+    "the class RetryAfter": RetryAfter,
+    "the class Dead": Dead,
+    "the class OSError": OSError,
+    "no disk": OSError("no disk"),
+    "generator": (n for n in range(3)),
+    "map": map(print, range(3)),
+}
 
-    with kit(handle, transactional=True, on_undecodable=Drop(), **capped(5)) as test:
-        test.publish("a", False)
-        test.publish("a", True)
+
+@each_way
+@pytest.mark.parametrize("cause", MISTAKES)
+def test_false_and_obvious_mistakes_are_failures(options, cause):
+    with kit(returning(MISTAKES[cause], True, "batch" in options), **capped(3), **options) as test:
+        test.publish("a", 1)
         [dead] = test.transport.dead_letters()
-        assert (test.counts.dropped, dead.event, dead.reason) == (1, True, "no outcome") and "got bool" in dead.error
-    with kit(handle, visibility=40) as test:
-        test.publish("a", False)
-        assert [(one.outcome, one.delay) for one in test.settled] == [("Retry", 40)]
+        assert (len(test.handled), test.counts.acked) == (3, 0) and cause in dead.error
+
+
+def test_a_coroutine_that_was_not_awaited_is_a_failure():
+    forgotten = asyncio.sleep(0)
+    with kit(returning(forgotten, False, False), **capped(1)) as test:
+        test.publish("a", 1)
+        assert "returned a coroutine" in test.transport.dead_letters()[0].error
+    forgotten.close()
+
+
+@pytest.mark.parametrize("value", [(Retry(60),), [1, OSError()]], ids=repr)
+def test_an_outcome_or_an_error_inside_a_value_is_not_ignored(value):
+    with kit(lambda event: value, **capped(1)) as test:
+        test.publish("a", 1)
+        assert (test.counts.acked, test.counts.dead) == (0, 1)
+
+
+def test_effects_and_steps_commit_with_a_returned_value():
+    async def handle(event, ctx: Context):
+        async def send():
+            await asyncio.sleep(0.01)
+            ctx.publish(("mails", "from a step"))
+
+        tasks.append(asyncio.create_task(ctx.step("send", send)))
+        ctx.publish(("mails", "from the handler"))
+        return {"status": "sent"}
+
+    tasks = []
+    with kit(handle, group="a", transactional=True) as test:
+        test.publish("a", 1)
+        test.assert_handled(outcomes=[Ack()])
+        assert [one.event for one in test.peek("mails")] == ["from a step", "from the handler"]
+
+
+def test_a_value_from_on_error_does_not_acknowledge():
+    with kit(lambda event: 1 / 0, on_error=lambda *_: True) as test:
+        test.publish("a", 1)
+        assert [one.outcome for one in test.settled] == ["Retry"]
 
 
 @pytest.mark.parametrize("batch", [None, 4])

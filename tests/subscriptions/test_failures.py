@@ -1056,7 +1056,7 @@ def test_the_traceback_begins_at_the_handler(
     async def waits(event: Any) -> Any:
         if colour == "async":
             raise OSError("no disk")
-        return False  # no outcome
+        return False
 
     def plain(event: Any) -> None:
         raise OSError("no disk")
@@ -1072,8 +1072,8 @@ def test_the_traceback_begins_at_the_handler(
     (failure,) = [one for one in caplog.records if "handler failed" in one.message]
     assert failure.exc_info is not None
     names = [frame.name for frame in traceback.extract_tb(failure.exc_info[2])]
-    # An invalid result raises inside the worker.
-    assert names == {"async": ["waits"], "plain": ["plain"]}.get(colour, names) and names
+    # Nothing has raised the error about a result.
+    assert names == {"async": ["waits"], "plain": ["plain"]}.get(colour, [])
 
 
 def test_the_first_log_line_names_the_queue(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -281,3 +281,8 @@ def by_hand(lease: Lease[Order]) -> None:
     connect("queue.db", hooks=[Mine()], decode=Order.model_validate_json)
     with handling([Mine()], lease, "mine") as said:
         said.outcome = "Drop"
+
+
+@worker.subscriber(group="text")
+async def says_text(order: Order) -> str:
+    return "done"

@@ -102,16 +102,6 @@ worker.subscriber(max_atempts=5)  # error: call-arg
 worker.every("0 2 * * *", prefix="a")  # error: call-arg
 
 
-@worker.subscriber(group="a")  # error: type-var
-async def says_text(order: Order) -> str:
-    return "done"
-
-
-@worker.subscriber(group="b")  # error: type-var
-def says_the_class(order: Order) -> type[Ack]:
-    return Ack
-
-
 @worker.subscriber(group="c")
 def looks(order: Order, ctx: Context) -> None:
     ctx.attempt = 3  # error: misc

@@ -11,8 +11,9 @@ from typing import Any
 
 from ..errors import ConfigError
 from ..hooks import Event, Hooks
+from ..worker.call.results import result_of, result_of_batch
 from ..worker.lifecycle.running_worker import RunningWorker
-from ..worker.outcomes import FINAL_OUTCOMES, Counts, as_outcome
+from ..worker.outcomes import FINAL_OUTCOMES, Counts
 from ..worker.subscription import Subscription
 
 # How many deliveries an error shows.
@@ -101,8 +102,8 @@ class DeliveryLog(Hooks):
                 self._record_error(deliveries, error)
                 raise
             if signature.is_async or asyncio.iscoroutine(result):
-                return self._record_async(deliveries, result)
-            return self._record_result(deliveries, result)
+                return self._record_async(deliveries, result, signature.takes_list)
+            return self._record_result(deliveries, result, signature.takes_list)
 
         wrapped = copy(subscription)
         wrapped.handler = call
@@ -127,22 +128,20 @@ class DeliveryLog(Hooks):
         self._changed()
         return deliveries
 
-    async def _record_async(self, deliveries: list[Handled], running: Awaitable[Any]) -> Any:
+    async def _record_async(self, deliveries: list[Handled], running: Awaitable[Any], is_batch: bool) -> Any:
         try:
-            return self._record_result(deliveries, await running)
+            return self._record_result(deliveries, await running, is_batch)
         except BaseException as error:
             self._record_error(deliveries, error)
             raise
 
-    def _record_result(self, deliveries: list[Handled], result: Any) -> Any:
-        results = result if isinstance(result, list | tuple) else [result] * len(deliveries)
-        for delivery, one in zip(deliveries, results, strict=False):
-            try:
-                delivery.outcome = as_outcome(one)
-            except TypeError as error:
-                delivery.outcome = error
+    def _record_result(self, deliveries: list[Handled], value: Any, is_batch: bool) -> Any:
+        result = result_of_batch(value, len(deliveries), False) if is_batch else result_of(value)
+        results = result if isinstance(result, list) else [result] * len(deliveries)
+        for delivery, one in zip(deliveries, results, strict=True):
+            delivery.outcome = one
         self._changed()
-        return result
+        return value
 
     def _record_error(self, deliveries: list[Handled], error: BaseException) -> None:
         for delivery in deliveries:

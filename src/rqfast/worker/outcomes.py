@@ -5,7 +5,7 @@ from __future__ import annotations
 from asyncio import Future
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, fields
-from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from ..arguments import validation
 from ..errors import _unpickle
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 class Outcome(Exception):
     """The base of `Ack`, `Retry`, `RetryAfter`, `Drop` and `Dead`. A handler can return or raise them.
 
-    A handler that returns None acknowledges its message. Any other exception is a failure. `Subscription(backoff=,
-    on_error=)` decides what happens then.
+    A handler that returns None or another value acknowledges its message. False and any other exception are failures.
+    `Subscription(backoff=, on_error=)` decides what happens then.
 
     Attributes:
         is_final: whether the message is finished and never delivered again.
@@ -236,14 +236,6 @@ class Unclaim(Outcome):
         return source.unclaim_suspect(message) if self._is_suspect else source.unclaim(message)
 
 
-class NoOutcome(Outcome):
-    """The handler has done its work, but has returned another value than an outcome."""
-
-    def __init__(self, cause: TypeError) -> None:
-        super().__init__()
-        self.cause = cause
-
-
 class HandlerAsleep(BaseException):
     """Ends a handler that called `Context.sleep`. It is no Exception, so `except Exception` does not catch it."""
 
@@ -307,28 +299,6 @@ OUTCOMES: tuple[type[Outcome], ...] = (Ack, RetryAfter, Retry, Sleep, Drop, Dead
 FINAL_OUTCOMES: frozenset[str] = frozenset(one.__name__ for one in OUTCOMES if one.is_final)
 """The names of the final outcomes, as in `Event.outcome`."""
 
-HandlerResult: TypeAlias = Outcome | Sequence[Exception | None] | None
-"""What a handler returns: an outcome or None. With a batch, it can return one, or an error, for each message."""
-
-
-def as_outcome(value: object) -> Outcome:
-    """Convert a handler's return value to an outcome.
-
-    Raises:
-        TypeError: the value is not an outcome.
-    """
-    if value is None:
-        return ACK
-    if isinstance(value, OUTCOMES):
-        return value
-    if isinstance(value, type) and issubclass(value, Outcome):
-        raise TypeError(f"a handler must return an outcome, got the class {value.__name__}; use {value.__name__}()")
-    raise TypeError(
-        "a handler must return None, Ack(), Retry(), RetryAfter(delay), Drop() or Dead(reason), "
-        f"got {type(value).__name__}"
-    )
-
-
 ACK = Ack()
 
 
@@ -344,7 +314,7 @@ class Counts:
 
     Attributes:
         claimed: messages passed to a handler.
-        acked: messages settled with `Ack` or None.
+        acked: messages settled with `Ack`, None or another value.
         retried: messages settled with `Retry` or `RetryAfter`, including those whose handler failed.
         dropped: messages settled with `Drop`.
         dead: messages moved to the dead letters: by `Dead`, after `max_attempts`, or because they cannot be decoded.

@@ -21,7 +21,7 @@ from ..messages import Duration
 from ..old_forms import OldSubscription
 from .backoff import Backoff, as_backoff
 from .context import Context
-from .outcomes import HandlerResult, Outcome
+from .outcomes import Outcome
 from .payloads.payloads import Decoder, decoder_of
 from .payloads.pydantic_payloads import ModelIncomplete
 from .payloads.type_hints import Unresolved, missing_name, parameter_hint, signature
@@ -118,8 +118,8 @@ class Subscription(OldSubscription):
         timeout: how long one call of the handler can take, in seconds. An async handler is then cancelled and fails
             with TimeoutError. A plain function cannot be cancelled, so it is reported, and its group waits.
         on_error: `on_error(error, context)` returns the outcome of a failure, or None for the default one.
-        on_undecodable: the outcome if a payload cannot be decoded, or the handler returns no outcome. By default the
-            message becomes a dead letter. Without `max_attempts` it is retried after `visibility`.
+        on_undecodable: the outcome if a payload cannot be decoded. By default the message becomes a dead letter.
+            Without `max_attempts` it is retried after `visibility`.
         decode: converts the stored text to the payload, instead of the handler's annotation.
         transactional: allows `ctx.publish` and `ctx.execute`, which commit together with the message's Ack.
         name: the name for logs, hooks and `pause`. By default, the handler's name.
@@ -134,7 +134,7 @@ class Subscription(OldSubscription):
     def __init__(
         self,
         source: Any,
-        handler: Callable[..., HandlerResult | Awaitable[HandlerResult]],
+        handler: Callable[..., object],
         *,
         group: str | None = None,
         groups: Any = None,

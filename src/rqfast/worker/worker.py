@@ -7,7 +7,7 @@ import inspect
 import logging
 import os
 import threading
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta, tzinfo
 from typing import Any, Self, TypeVar, Unpack
 
@@ -32,14 +32,13 @@ from .lifecycle.executor import lasting_executor
 from .lifecycle.running_worker import RunningWorker
 from .lifecycle.schedules import Schedule, with_payload
 from .lifecycle.signals import stop_on_signals
-from .outcomes import Counts, HandlerResult
+from .outcomes import Counts
 from .settle.failures import is_task_cancelled
 from .subscription import JobOptions, RetryDefaults, Subscription, SubscriptionOptions, name_of
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
 F = TypeVar("F", bound=Callable[..., Any])
-H = TypeVar("H", bound=Callable[..., HandlerResult | Awaitable[HandlerResult]])
 
 # These options belong to the queue, not to the connection.
 QUEUE_OPTIONS = ("queue", "encode", "decode", "compress")
@@ -159,7 +158,7 @@ class Worker(OldWorker, ProcessBound):
 
     # -- declaring ----------------------------------------------------------------------------------------
 
-    def subscriber(self, source: Any = None, **options: Unpack[SubscriptionOptions]) -> Callable[[H], H]:
+    def subscriber(self, source: Any = None, **options: Unpack[SubscriptionOptions]) -> Callable[[F], F]:
         """Declare a function as a handler. See `Subscription` for the arguments.
 
         The function itself is not changed. Its subscription is the last one in `worker.subscriptions`.
@@ -172,7 +171,7 @@ class Worker(OldWorker, ProcessBound):
             raise ConfigError("@worker.subscriber() needs its parentheses, even without arguments")
         reject_unknown_options("a subscription", options, SubscriptionOptions.__annotations__)
 
-        def declare(handler: H) -> H:
+        def declare(handler: F) -> F:
             self.add(Subscription(source, handler, **options))
             return handler
 
@@ -188,7 +187,7 @@ class Worker(OldWorker, ProcessBound):
         catch_up: str = "last",
         name: str | None = None,
         **options: Unpack[JobOptions],
-    ) -> Callable[[H], H]:
+    ) -> Callable[[F], F]:
         """Call a function again and again, each time in one worker only.
 
         The worker stores the schedule in the queue when it starts. A handler without parameters is called without any.
@@ -216,7 +215,7 @@ class Worker(OldWorker, ProcessBound):
         except (TypeError, InvalidMessage) as error:
             raise ConfigError(str(error)) from None
 
-        def declare(handler: H) -> H:
+        def declare(handler: F) -> F:
             called = name or name_of(handler)
             served = called if group is None else group
             self.add(Subscription(None, with_payload(handler), group=served, name=called, **options))

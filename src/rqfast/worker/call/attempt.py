@@ -14,6 +14,7 @@ from ..context import Context
 from ..delivery import Delivery
 from ..outcomes import Ack, Outcome
 from ..steps.steps import HandlerCall, Steps
+from .results import result_of
 from .threads import for_future
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
@@ -147,7 +148,7 @@ class Attempt(HandlerCall):
         if error is not None:
             self.keep_error(error)
             return False
-        is_ack = result is None or (type(result) is Ack and result.is_empty)
+        is_ack = result is None or _is_only_ack(result_of(result))
         if is_ack and not self._deliveries[0].lease_lost and self.end_if_unused():
             self.task = None
             return True
@@ -179,7 +180,9 @@ class Attempt(HandlerCall):
         try:
             if self._timed_out or steps.asleep is not None or self._deliveries[0].task.cancelling():
                 steps.cancel()
-            elif self._error is None and isinstance(self._result, Ack | list | tuple | None):
+            elif self._error is None and (
+                isinstance(self._result, list | tuple) or isinstance(result_of(self._result), Ack)
+            ):
                 try:
                     await steps.finish_unawaited()
                 except Exception as error:
@@ -218,3 +221,7 @@ class Attempt(HandlerCall):
             self._timed_out = True
             if not self.task.cancel() and self._steps is not None:
                 self._steps.cancel()
+
+
+def _is_only_ack(result: object) -> bool:
+    return type(result) is Ack and result.is_empty

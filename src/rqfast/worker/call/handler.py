@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 from ..delivery import Delivery, State
-from ..outcomes import NoOutcome, Outcome, Retry, RetryAfter, as_outcome
+from ..outcomes import Outcome
 from ..settle.failures import is_failure, is_task_cancelled
 from ..settle.settlement import Settler
 from ..sources.sources import MessageSource
 from ..subscription import Subscription
 from .attempt import Attempt
+from .results import lists_outcomes, result_of, result_of_batch
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -39,6 +40,7 @@ class HandlerRunner:
         self._settler = settler
         self._failures = settler.failures
         self._stopping = stopping
+        self._has_listed_outcomes = False
 
     async def run(self, delivery: Delivery, called: Attempt | None = None) -> Outcome | None:
         """Return the outcome of a message, or None if it was unclaimed or lost.
@@ -85,9 +87,10 @@ class HandlerRunner:
                 task = deliveries[0].task
                 while task.cancelling() and not self._stopping.is_set():
                     task.uncancel()
-            if is_batch and isinstance(value, list | tuple):
-                return _per_message(value, sum([one.size for one in deliveries]))
-            result = _result_of(value)
+            if is_batch:
+                self._has_listed_outcomes = self._has_listed_outcomes or lists_outcomes(value)
+                return result_of_batch(value, sum([one.size for one in deliveries]), self._has_listed_outcomes)
+            result = result_of(value)
         except asyncio.CancelledError as error:
             if self._handle_cancellation(deliveries):
                 return None
@@ -106,8 +109,6 @@ class HandlerRunner:
         """
         if not self.is_valid(delivery):
             return None
-        if type(result) is NoOutcome:
-            return self._failures.no_outcome(delivery, result.cause)
         outcome = result if isinstance(result, Outcome) else await self._failures.failed(delivery, result)
         return self._failures.finalize(delivery, outcome) if self.is_valid(delivery) else None
 
@@ -143,24 +144,3 @@ class HandlerRunner:
         if stops:
             raise asyncio.CancelledError
         return True
-
-
-def _per_message(values: Sequence[Any], count: int) -> CallResult:
-    """Convert the list that a batch handler has returned to a result for each message."""
-    results = [_result_of(one) for one in values]
-    if len(results) == count:
-        return results
-    text = f"a batch handler must return one outcome, or one for each of its {count} messages, got {len(values)}"
-    # Real outcomes show that it has skipped a message. A split finds that one.
-    return NoOutcome(TypeError(text)) if all(type(one) is NoOutcome for one in results) else TypeError(text)
-
-
-def _result_of(value: Any) -> BaseException:
-    """Return the outcome that a handler has returned, or an error if the value shows that its work is not done."""
-    try:
-        return as_outcome(value)
-    except TypeError as error:
-        if isinstance(value, Exception) and not isinstance(value, Outcome):
-            return value  # `asyncio.gather` can return it for a message of a batch.
-        is_unfinished = isinstance(value, BaseException | Awaitable | Generator | AsyncGenerator)
-        return error if is_unfinished or any(value is one for one in (False, Retry, RetryAfter)) else NoOutcome(error)

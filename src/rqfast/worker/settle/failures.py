@@ -7,7 +7,6 @@ import logging
 import re
 from collections import OrderedDict
 from collections.abc import Sequence
-from functools import partial
 from typing import Any, NamedTuple
 
 from ...encoding.json_forms import ORJSON_NO_MEMORY
@@ -17,7 +16,7 @@ from ...texts.text import describe_exception, describe_for_log, handler_exc_info
 from ..backoff import DEFAULT_BACKOFF
 from ..context import Context
 from ..delivery import Delivery
-from ..outcomes import Ack, Counts, Dead, Outcome, Retry, as_outcome
+from ..outcomes import OUTCOMES, Ack, Counts, Dead, Outcome, Retry
 from ..steps.steps import HandlerCall
 from ..subscription import Subscription
 
@@ -173,7 +172,7 @@ class FailurePolicy:
                     await call.steps.finish()
             if result is None:
                 return None
-            outcome = as_outcome(result)
+            outcome = _as_outcome(result)
         except BaseException as failure:
             if not is_failure(failure) or (isinstance(failure, asyncio.CancelledError) and is_task_cancelled()):
                 raise
@@ -194,23 +193,10 @@ class FailurePolicy:
         elif _lacks_memory(error):
             delay = self._visibility if self._subscription.backoff is None else self.retry(delivery, error).delay
             outcome, what = retry_for(error, delay, True), "not enough memory to decode"
-        return self._refuse(delivery, error, outcome, what, "undecodable")
-
-    def no_outcome(self, delivery: Delivery, error: TypeError) -> Outcome:
-        """Return the outcome of a message whose handler has returned another value. A retry would repeat its work."""
-        self.counts.failed += 1
-        # To drop the message would lose what the handler wanted to commit.
-        outcome = None if delivery.has_effects else self._subscription.on_undecodable
-        refuse = partial(self._refuse, delivery, error, outcome, "handler returned no outcome for", "no outcome")
-        return delivery.handler_variables().run(refuse)
-
-    def _refuse(
-        self, delivery: Delivery, error: BaseException, outcome: Outcome | None, what: str, reason: str
-    ) -> Outcome:
         delivery.fail(error)
         if outcome is None:
             has_limit = self._subscription.max_attempts is not None
-            outcome = Dead(reason) if has_limit else retry_for(error, self._visibility, True)
+            outcome = Dead("undecodable") if has_limit else retry_for(error, self._visibility, True)
         log.error(
             "%s: %s %s, %s: %s", self._name, what, delivery, self.describe(delivery, outcome), describe_for_log(error),
             extra=delivery.log_fields,
@@ -283,6 +269,16 @@ def retry_for(error: BaseException, delay: float, count: bool) -> Retry:
     retry = Retry(delay, count=count)
     retry.error = describe_exception(error)
     return retry
+
+
+def _as_outcome(value: object) -> Outcome:
+    """Return what `on_error` has chosen. Unlike for a handler, another value must not acknowledge the message."""
+    if isinstance(value, OUTCOMES):
+        return value
+    given = f"the class {value.__name__}" if isinstance(value, type) else type(value).__name__
+    raise TypeError(
+        f"on_error must return None, Ack(), Retry(), RetryAfter(delay), Drop() or Dead(reason), got {given}"
+    )
 
 
 def _lacks_memory(error: BaseException) -> bool:
