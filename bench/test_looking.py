@@ -148,7 +148,7 @@ def test_subscriptions(server: Server, report: Report, sizes: Sizes, rounds: int
     messages, groups, clock = sizes.groups[2], sizes.groups[size], Clock()
     worker = rqfast.Worker(server.url, queue="large", clock=clock)
     for name, selection in SUBSCRIPTIONS.items():
-        worker.subscriber(name=name, **selection)(lambda event: None)
+        worker.subscriber(name=name, **selection)(repr)
     worker.run(burst=True)
     times: list[float] = []
     beside: list[float] = []

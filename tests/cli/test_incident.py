@@ -68,7 +68,7 @@ def test_a_traceback_is_bounded_and_has_its_causes(place, queue):
 def test_ready_groups_without_a_subscription_are_named(place, queue):
     worker = rqfast.Worker(place.url, queue=place.name)
     for n, options in enumerate(({"groups": list("abcde")}, {"prefix": "p/"}, {"min_priority": 3})):
-        worker.subscriber(name=str(n), **options)(lambda event: None)
+        worker.subscriber(name=str(n), **options)(repr)
     queue.pause()
     queue.publish_many([("e", 1, 1), ("ee", 1), ("p/1", 1), ("p", 1, 2), ("urgent", 1, 3)])
     queue.publish("later", 1, delay=600)

@@ -71,11 +71,15 @@ def test_a_time_that_the_history_shows_includes_its_messages(command):
     assert command("replay", "--prefix", "billing/", *period).out.startswith("Moved 2 messages")
 
 
+def give_up(event):
+    return rqfast.Dead("no address")
+
+
 def serve(place, **subscriptions):
     """Run a worker whose handlers give up each message."""
     worker = rqfast.Worker(place.url, queue=place.name)
     for name, options in subscriptions.items():
-        worker.subscriber(name=name, **options)(lambda event: rqfast.Dead("no address"))
+        worker.subscriber(name=name, **options)(give_up)
     worker.run(burst=True)
 
 

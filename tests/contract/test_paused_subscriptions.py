@@ -33,7 +33,7 @@ def report(q, paused, others):
     """Run a worker with these subscriptions. Return the names of the first ones."""
     worker = rqfast.Worker(q.url, **q.options)
     for number, selection in enumerate(paused + others):
-        worker.subscriber(name=f"{q.queue}-{number}", **selection)(lambda event: None)
+        worker.subscriber(name=f"{q.queue}-{number}", **selection)(repr)
     worker.run(burst=True)
     return [f"{q.queue}-{number}" for number in range(len(paused))]
 

@@ -12,7 +12,7 @@ PREFIX = {"prefix": "mail/"}
 def burst(url, subscriptions, queue=None):
     worker = rqfast.Worker(url, queue=queue)
     for name, selection in subscriptions.items():
-        worker.subscriber(name=name, **selection)(lambda event: None)
+        worker.subscriber(name=name, **selection)(repr)
     worker.run(burst=True)
 
 

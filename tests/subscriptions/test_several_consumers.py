@@ -1,9 +1,10 @@
-"""Several consumers of one event: keys are passed on, one consumer can replay, and common mistakes get a warning."""
+"""Several consumers of one event: keys are passed on, one consumer can replay, and common mistakes are noticed."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from contextlib import nullcontext
 from datetime import timedelta
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 import rqfast
 from rqfast import Ack, Context, Dead, Inbox, Message
 from tests.contract.operating import ALWAYS
+from tests.subscriptions.workers import kit
 from tests.support.place import run, serving, until
 from tests.support.views import queue_name
 
@@ -72,8 +74,12 @@ def test_a_replayed_message_runs_its_steps_again(embedded_place):
     assert calls == [1, 1]
 
 
+def refusing(is_refused, match):
+    return pytest.raises(rqfast.ConfigError, match=match) if is_refused else nullcontext()
+
+
 @pytest.mark.parametrize(
-    ("first", "second", "warnings"),
+    ("first", "second", "is_refused"),
     [
         ({"prefix": "a/"}, {"prefix": "a/"}, 1),
         ({"prefix": "a/b"}, {"prefix": "a/"}, 1),
@@ -86,19 +92,18 @@ def test_a_replayed_message_runs_its_steps_again(embedded_place):
         ({"group": "a"}, {"group": "ab"}, 0),
     ],
 )
-def test_subscriptions_with_the_same_groups_get_one_warning(embedded_place, caplog, first, second, warnings):
-    worker = embedded_place.worker()
+def test_two_handlers_for_the_same_groups_are_refused(first, second, is_refused):
+    worker = rqfast.Worker()
     worker.subscriber(name="mail", **first)(lambda order: None)
-    worker.subscriber(name="search", **second)(lambda order: None)
-    for _ in range(2):
-        worker.run(burst=True)
-    lines = [line for line in caplog.messages if "match the same groups" in line]
-    assert len(lines) == warnings
-    assert all("'mail'" in line and "'search'" in line for line in lines)
+    with refusing(is_refused, "'mail' .* and 'search' .* match the same groups"):
+        worker.subscriber(name="search", **second)(lambda order: None)
+    assert len(worker.subscriptions) == 2 - is_refused
 
 
-@pytest.mark.parametrize(("table", "group", "warnings"), [("jobs", "crm", 1), ("jobs", "erp", 0), ("mails", "crm", 0)])
-def test_rows_have_no_key_and_overlap_only_within_a_table(embedded_place, caplog, table, group, warnings):
+@pytest.mark.parametrize(
+    ("table", "group", "is_refused"), [("jobs", "crm", 1), ("jobs", "erp", 0), ("mails", "crm", 0)]
+)
+def test_rows_have_no_key_and_overlap_only_within_a_table(embedded_place, table, group, is_refused):
     worker, keys = embedded_place.worker(), []
     columns = {name: name for name in ("id", "fifo_group", "payload", "attempt", "retry_at", "locked_until")}
 
@@ -115,23 +120,34 @@ def test_rows_have_no_key_and_overlap_only_within_a_table(embedded_place, caplog
         keys.append(ctx.key)
 
     worker.subscriber(Inbox.describe("jobs", **columns).group("crm"), name="first")(handle)
-    worker.subscriber(Inbox.describe(table, **columns).group(group), name="second")(handle)
+    with refusing(is_refused, "match the same groups"):
+        worker.subscriber(Inbox.describe(table, **columns).group(group), name="second")(lambda change: None)
     worker.subscriber(group="crm", name="queue")(handle)
     worker.run(burst=True)
     assert keys == [None]
-    assert caplog.text.count("match the same groups") == warnings
 
 
-def test_periodic_jobs_and_slots_for_urgent_messages_get_no_warning(embedded_place, caplog):
-    def handle(order):
-        pass
-
-    worker = embedded_place.worker()
-    worker.subscriber()(handle)
-    worker.subscriber(name="urgent", min_priority=1)(handle)
-    worker.every(timedelta(hours=1), name="report")(lambda: None)
+def test_one_handler_may_have_several_filters(embedded_place):
+    worker, seen = embedded_place.worker(), []
+    worker.subscriber(name="all")(seen.append)
+    worker.subscriber(name="urgent", min_priority=1)(seen.append)
+    worker.subscriber(name="orders", prefix="orders/")(seen.append)
+    with rqfast.connect(embedded_place.url, **embedded_place.options) as queue:
+        queue.publish_many(Message(f"orders/{n}", n, priority=n % 2) for n in range(20))
     worker.run(burst=True)
-    assert "match the same groups" not in caplog.text
+    assert sorted(seen) == list(range(20))
+
+
+@pytest.mark.parametrize("selection", [{}, {"group": "crm"}, {"group": "crm", "run": 5}], ids=str)
+@pytest.mark.parametrize("job_options", [{}, {"run": 5}], ids=str)
+def test_a_job_leaves_the_other_messages_of_its_group_to_their_handler(selection, job_options):
+    worker, runs, others = rqfast.Worker(), [], []
+    worker.every(timedelta(hours=1), name="report", group="crm", event="run", **job_options)(runs.append)
+    with kit(others.append, worker, **selection) as test:
+        for start in range(0, 30, 10):
+            test.transport.publish_many([("crm", n) for n in range(start, start + 10)])
+            test.advance(3600)
+    assert (runs, others) == (["run"] * 3, list(range(30)))
 
 
 async def open_async(url, **options):

@@ -12,7 +12,7 @@ def reporting(url, queue, subscriptions, **options):
     """Run a worker, and wait for its report. `subscriptions` has the options of each name."""
     worker = rqfast.Worker(url, queue=queue._options.queue, **options)
     for name, selection in subscriptions.items():
-        worker.subscriber(name=name, **selection)(lambda event: None)
+        worker.subscriber(name=name, **selection)(repr)
     thread = threading.Thread(target=worker.run)
     thread.start()
     try:

@@ -58,7 +58,7 @@ def test_subscriptions_match_by_name_prefix_and_priority(browse, queue, url):
     worker = rqfast.Worker(url)
     subscriptions = [{"prefix": "b"}, {"prefix": "bb"}, {"prefix": "d"}, {"prefix": "e", "min_priority": 2}]
     for number, options in enumerate([*subscriptions, {"group": "f"}]):
-        worker.subscriber(name=f"s{number}", **options)(lambda event: None)
+        worker.subscriber(name=f"s{number}", **options)(repr)
     with running(worker, queue):
         for number in range(5):
             worker.pause(f"s{number}")

@@ -21,7 +21,7 @@ from .claim.crashes import CrashCounter
 from .claim.deep_groups import DeepGroups
 from .claim.held import HeldMessages
 from .claim.in_flight import ClaimsInFlight, SentClaim
-from .claim.job_routes import JobRoutes, has_scheduled
+from .claim.job_routes import JobRoutes
 from .claim.room import Room, Settled, Wanted, make_room
 from .claim.suspects import Quarantine
 from .delivery import Claimed, Delivery
@@ -138,7 +138,7 @@ class Consumer:
 
     async def _route(self, claimed: list[Delivery]) -> list[Delivery]:
         """Return the messages that are for this subscription. The runs of periodic jobs go to their jobs."""
-        if self.routes is None or not has_scheduled(claimed):
+        if self.routes is None or not self.routes.may_be_for_others(self, claimed):
             return claimed
         return await self.routes.keep_own(self, claimed)
 
@@ -281,7 +281,7 @@ class Consumer:
         head.rest = head.rest[:length]
 
     def adopt(self, message: Claimed) -> None:
-        """Take a run of this periodic job that another subscription has claimed."""
+        """Take a message for this handler that another subscription has claimed. See `JobRoutes`."""
         self._adopted += self.track([message])
         self.notify()
 

@@ -29,6 +29,7 @@ from ..transport.types import WorkerOptions
 from .backoff import Backoff
 from .call.threads import run_on_loop
 from .lifecycle.executor import lasting_executor
+from .lifecycle.overlaps import refuse_overlap
 from .lifecycle.running_worker import RunningWorker
 from .lifecycle.schedules import Schedule, with_payload
 from .lifecycle.signals import stop_on_signals
@@ -144,7 +145,6 @@ class Worker(OldWorker, ProcessBound):
         self.schedules: list[Schedule] = []
         self.startup_hooks: list[Callable[..., Any]] = []
         self.shutdown_hooks: list[Callable[..., Any]] = []
-        self._overlapping: set[str] = set()
         self._options = {"queue": queue_of(queue, options.pop("prefix", None))} | options
         self._run: RunningWorker | None = None
         self._starting = False
@@ -164,7 +164,7 @@ class Worker(OldWorker, ProcessBound):
         The function itself is not changed. Its subscription is the last one in `worker.subscriptions`.
 
         Raises:
-            ConfigError: the options cannot work.
+            ConfigError: the options cannot work, or another handler of this worker serves some of the same groups.
         """
 
         if inspect.isroutine(source):
@@ -195,8 +195,8 @@ class Worker(OldWorker, ProcessBound):
         Args:
             when: a cron expression such as "0 2 * * *", or a timedelta. See `Transport.schedule`, also for `tz` and
                 `catch_up`.
-            group: the group of the runs. By default, the name. Do not use it for other messages, because this handler
-                would get them too.
+            group: the group of the runs. By default, the name. This handler also gets the other messages of that
+                group, unless a subscription of the worker serves it.
             event: the payload of each run.
             name: the name of the schedule and of the subscription. By default, the handler's name.
             **options: see `Subscription`.
@@ -218,7 +218,7 @@ class Worker(OldWorker, ProcessBound):
         def declare(handler: F) -> F:
             called = name or name_of(handler)
             served = called if group is None else group
-            self.add(Subscription(None, with_payload(handler), group=served, name=called, **options))
+            self._append(Subscription(None, with_payload(handler), group=served, name=called, **options), is_job=True)
             if options.get("min_priority"):
                 log.warning(
                     "job %r does not claim its runs, because they have priority 0; remove min_priority=", called
@@ -232,10 +232,15 @@ class Worker(OldWorker, ProcessBound):
         """Add a subscription, and return it. If the worker has defaults for it, that is a copy with these defaults."""
         if not isinstance(subscription, Subscription):
             raise ConfigError(f"a worker needs a Subscription, got {type(subscription).__name__}")
+        return self._append(subscription, is_job=False)
+
+    def _append(self, subscription: Subscription, *, is_job: bool) -> Subscription:
         if any(one.name == subscription.name for one in self.subscriptions):
             raise ConfigError(f"there is already a subscription {subscription.name!r}; pass name= to one of them")
         if self._run is not None:
             raise RqfastError("subscriptions must be declared before the worker runs")
+        if not is_job:
+            refuse_overlap(subscription, self.subscriptions, self.schedules)
         subscription = subscription._for_worker(self._retry_defaults)
         self.subscriptions.append(subscription)
         return subscription

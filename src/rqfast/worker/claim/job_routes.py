@@ -1,6 +1,7 @@
 """Gives each run of a periodic job to that job, whichever subscription has claimed it.
 
-A claim cannot leave out groups. So a subscription of all groups, or of a prefix, also claims such runs.
+A claim cannot leave out groups. So a subscription of all groups, or of a prefix, also claims such runs, and a job also
+claims the other messages of its group.
 """
 
 from __future__ import annotations
@@ -27,11 +28,6 @@ MIN_DELAY, MAX_DELAY = 0.1, 60.0
 BLOCKED_DELAY = 1.0
 
 
-def has_scheduled(claimed: list[Delivery]) -> bool:
-    """Return whether a schedule may have published one of these messages."""
-    return any(_schedule_of(one.message) is not None or (one.rest and _has_scheduled(one.rest)) for one in claimed)
-
-
 def _has_scheduled(messages: Sequence[Claimed]) -> bool:
     with suppress(ValueError):
         if not any(map(attrgetter("headers"), messages)):
@@ -55,6 +51,19 @@ class JobRoutes:
         by_name = {one.name: one for one in consumers}
         self._jobs = {(job.name, job.group): by_name[job.name] for job in jobs if job.name in by_name}
         self._logged: set[str] = set()
+        # The one consumer that gets the other messages that a job claims. Another job is the last choice.
+        plain = [one for one in consumers if one.subscription.address is None and one not in self._jobs.values()]
+        candidates = [*sorted(plain, key=attrgetter("subscription.min_priority")), *self._jobs.values()]
+        self._owners = {
+            job: next(one for one in candidates if one.subscription.selection.includes(group))
+            for (_, group), job in self._jobs.items()
+        }
+
+    def may_be_for_others(self, consumer: Consumer, claimed: list[Delivery]) -> bool:
+        """Return whether `keep_own` is needed for these messages."""
+        return consumer in self._owners or any(
+            _schedule_of(one.message) is not None or (one.rest and _has_scheduled(one.rest)) for one in claimed
+        )
 
     async def keep_own(self, consumer: Consumer, claimed: list[Delivery]) -> list[Delivery]:
         """Return the messages that are for this consumer. The others go to their job, or back to the queue."""
@@ -74,9 +83,9 @@ class JobRoutes:
 
     async def _handler_of(self, message: Claimed, claimer: Consumer) -> Consumer | None:
         """Return the consumer for a message, or None if it may belong to a job of another worker."""
-        name = _schedule_of(message)
+        name, owner = _schedule_of(message), self._owners.get(claimer, claimer)
         if name is None:
-            return claimer
+            return owner
         if job := self._jobs.get((name, message.group_id)):
             return job
         if claimer.subscription.selection.groups is not None and claimer not in self._jobs.values():
@@ -86,7 +95,7 @@ class JobRoutes:
         except RqfastError:
             return None
         if stored is None or stored.rule.worker is None or stored.group != message.group_id:
-            return claimer
+            return owner
         if name not in self._logged:
             self._logged.add(name)
             log.warning(

@@ -1,4 +1,4 @@
-"""Warns about subscriptions that compete for the same messages."""
+"""Finds subscriptions that compete for the same messages."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import logging
 from collections.abc import Sequence
 from itertools import product
 
+from ...errors import ConfigError
 from ...transport.operating.subscriptions import KnownSubscription, Selection
 from ..consumer import Consumer
 from ..subscription import Subscription
@@ -14,20 +15,17 @@ from .schedules import Schedule
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
 
-def warn_about_overlaps(subscriptions: Sequence[Subscription], schedules: Sequence[Schedule], warned: set[str]) -> None:
-    """Log one warning for each subscription that competes with an earlier one, and add its name to `warned`."""
-    # A periodic job gets its runs, whichever subscription claims them.
+def refuse_overlap(new: Subscription, subscriptions: Sequence[Subscription], schedules: Sequence[Schedule]) -> None:
+    """Raise `ConfigError` if chance would decide whether a message goes to the new handler or to another one."""
+    # `JobRoutes` sorts the messages of a job's group, whichever subscription claims them.
     jobs = {schedule.name for schedule in schedules}
-    plain = [one for one in subscriptions if one.name not in jobs]
-    for position, second in enumerate(plain):
-        first = next((one for one in plain[:position] if _compete(one, second)), None)
-        if first is not None and second.name not in warned:
-            warned.add(second.name)
-            log.warning(
-                "the subscriptions %r (%s) and %r (%s) match the same groups, so each of these messages goes to only "
-                "one of them; if both need it, publish a copy to a group of each",
-                first.name, first.description, second.name, second.description,
-            )  # fmt: skip
+    for one in subscriptions:
+        if one.name not in jobs and one.handler != new.handler and _compete(one, new):
+            raise ConfigError(
+                f"the subscriptions {one.name!r} ({one.description}) and {new.name!r} ({new.description}) match the "
+                "same groups, so each of these messages would go to only one of their handlers; give them separate "
+                "groups, and publish a copy to each if both need a message"
+            )
 
 
 def warn_about_escaped_pauses(consumers: Sequence[Consumer], paused: Sequence[KnownSubscription]) -> None:
@@ -50,9 +48,7 @@ def _shares_groups(subscription: Subscription, reported: Selection) -> bool:
 
 
 def _compete(first: Subscription, second: Subscription) -> bool:
-    if first.handler == second.handler and first.min_priority != second.min_priority:
-        return False  # This is how a handler reserves slots for urgent messages.
     if first.address is None or second.address is None:
         return first.address is second.address and first.selection.overlaps(second.selection)
-    is_same_table = first.address.inbox.table == second.address.inbox.table
+    is_same_table = first.address.inbox.table.lower() == second.address.inbox.table.lower()
     return is_same_table and first.address.selection.overlaps(second.address.selection)

@@ -29,7 +29,7 @@ from ..subscription import Subscription
 from .burst import wait_until_done
 from .heartbeat import Heartbeat
 from .lease_renewal import LeaseRenewer
-from .overlaps import warn_about_escaped_pauses, warn_about_overlaps
+from .overlaps import warn_about_escaped_pauses
 from .paused_subscriptions import Pauses
 from .schedules import store_schedules, watch_schedules
 
@@ -181,7 +181,6 @@ class RunningWorker:
                 log.warning(
                     "%s: max_attempts= is not set, so a message that keeps failing blocks its group", consumer.name
                 )
-        warn_about_overlaps(self._worker.subscriptions, self._worker.schedules, self._worker._overlapping)
         await store_schedules(self.transport, self._worker.name, self._worker.schedules)
         self.lease_renewer.start([one.slots for one in self.consumers])
         paused = await self.pauses.start(self.consumers)
