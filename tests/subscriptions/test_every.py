@@ -13,6 +13,7 @@ import pytest
 import rqfast
 from rqfast.testing import Clock, TestWorker
 from rqfast.worker.lifespan import serving
+from tests.support.place import until as place_until
 
 
 def test_a_handler_without_parameters_is_called_every_hour() -> None:
@@ -150,16 +151,75 @@ def test_another_service_returns_the_runs_of_a_job(tmp_path, caplog) -> None:
     asyncio.run(scenario())
 
 
-@pytest.mark.slow
-def test_both_services_log_that_their_jobs_have_one_name(tmp_path, caplog) -> None:
+def with_job(place, service, period=timedelta(hours=1), job="cleanup", **options):
+    worker = place.worker(name=service, **options)
+    worker.every(period, name=job)(lambda: None)
+    return worker
+
+
+def test_a_job_of_another_live_service_is_refused(place) -> None:
     async def scenario():
-        shop, _ = service(tmp_path, Clock(), "shop", timedelta(hours=1))
-        billing, _ = service(tmp_path, Clock(), "billing", timedelta(hours=2))
-        async with serving(shop), serving(billing):
+        shop, billing = with_job(place, "shop"), with_job(place, "billing", timedelta(hours=2), "invoices")
+        billing.every(timedelta(hours=2), name="cleanup")(lambda: None)
+        async with serving(shop):
+            with pytest.raises(rqfast.ConfigError, match="the running worker 'shop' has a job of that name"):
+                await billing.serve()
+            assert [(one.name, one.worker) for one in await shop.transport.schedules()] == [("cleanup", "shop")]
+            assert [one.name for one in await shop.transport.workers()] == ["shop"]
+            await with_job(place, "shop", timedelta(hours=3)).serve(burst=True)
+
+    asyncio.run(scenario())
+
+
+def test_of_two_services_that_start_together_one_keeps_the_job(place) -> None:
+    async def scenario():
+        workers = [with_job(place, name) for name in ("shop", "billing")]
+        tasks = [asyncio.create_task(one.serve()) for one in workers]
+        [refused], [running] = await asyncio.wait(tasks, timeout=60, return_when=asyncio.FIRST_COMPLETED)
+        assert isinstance(refused.exception(), rqfast.ConfigError)
+        winner = workers[tasks.index(running)]
+        await winner.started()
+        assert [one.worker for one in await winner.transport.schedules()] == [winner.name]
+        winner.stop()
+        await running
+
+    asyncio.run(scenario())
+
+
+def test_a_job_can_move_to_another_service(place, caplog) -> None:
+    async def scenario():
+        await with_job(place, "shop").serve(burst=True)
+        async with serving(with_job(place, "shop", job="clean")):
+            await with_job(place, "billing").serve(burst=True)
+        assert "of worker 'shop', and is now 'every 1:00:00' for group 'cleanup' of worker 'billing'" in caplog.text
+
+    asyncio.run(scenario())
+
+
+def test_a_silent_service_loses_its_job(embedded_place) -> None:
+    async def scenario():
+        clock = Clock()
+        async with serving(with_job(embedded_place, "shop", clock=clock)) as shop:
+            await place_until(
+                lambda: embedded_place.sql(f"SELECT 1 FROM {embedded_place.table('reports')}"), "a report"
+            )
+            clock.advance(151)
+            await with_job(embedded_place, "billing", clock=clock).serve(burst=True)
+            assert [one.worker for one in await shop.transport.schedules()] == ["billing"]
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.slow
+def test_a_worker_logs_why_its_job_does_not_run_as_declared(tmp_path, caplog) -> None:
+    async def scenario():
+        old, _ = service(tmp_path, Clock(), "shop", timedelta(hours=1))
+        new, _ = service(tmp_path, Clock(), "shop", timedelta(hours=2))
+        async with serving(old), serving(new):
             assert "was 'every 1:00:00' for group 'cleanup' of worker 'shop', and is now 'every 2:00" in caplog.text
             await until(lambda: "its schedule was replaced by 'every 2:00:00'" in caplog.text)
-            await billing.transport.pause_schedule("cleanup")
-        async with serving(billing):
+            await new.transport.pause_schedule("cleanup")
+        async with serving(new):
             await until(lambda: "its schedule is paused" in caplog.text)
 
     asyncio.run(scenario())

@@ -26,9 +26,16 @@ iif({is_cron(rule)},{day_ahead},0)
 -- fragment: timing
 ({x}->>{rule.when},{x}->>{rule.tz})
 
+-- fragment: is_served
+-- True if the service that has declared the schedule `s` is alive, and still has that job.
+EXISTS(
+    SELECT 1 FROM {workers} live,json_each(about,'$.serves') j
+    WHERE seen_at>={t}-{MAX_SILENCE} AND about->>'name'=s.rule->>{rule.worker} AND instr(j.value,s.name||' (')=1
+)
+
 -- name: schedule
 -- parameters: _, rows
-INSERT INTO {schedules}(name,next_at,group_id,event,rule)
+INSERT INTO {schedules} AS s(name,next_at,group_id,event,rule)
 SELECT value->>{schedule.name}
     ,iif(
         {is_cron(value->>{schedule.rule})},(value->>{schedule.next_at})-{day_ahead}
@@ -40,6 +47,8 @@ ON CONFLICT(name) DO UPDATE SET
     -- Only new times move the next run, and not if it is due.
     next_at=iif(next_at<={t} OR {timing(rule)} IS {timing(excluded.rule)},next_at,excluded.next_at),
     group_id=excluded.group_id, event=excluded.event, rule=excluded.rule
+-- Of two services that start together, the first keeps the job. The second reads that, and stops.
+WHERE excluded.rule->>{rule.worker} IS NULL OR excluded.rule->>{rule.worker}=s.rule->>{rule.worker} OR NOT {is_served}
 
 -- fragment: scheduled
 name IN (SELECT value FROM json_each(:names))
@@ -74,7 +83,7 @@ SELECT name,group_id,event,rule,next_at+{own_offset},last_at+{own_offset},paused
 -- What a worker needs to know about some schedules. See `Stored` in worker/lifecycle/schedules.py.
 SELECT name,group_id,rule,next_at,last_at,paused
     ,NOT {going} OR EXISTS(SELECT 1 FROM {groups} g INDEXED BY {g_key} WHERE g.group_id=s.group_id AND g.paused)
-    ,{waiting_run}
+    ,{waiting_run},{is_served}
 FROM {schedules} s WHERE {scheduled}
 
 -- name: day_offset_read

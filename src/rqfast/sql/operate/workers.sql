@@ -22,9 +22,12 @@ SELECT worker->>{worker.id},{t},worker->>{worker.about} FROM (SELECT ? AS worker
 -- Runs after worker_left and prune_workers.
 DELETE FROM {selections} WHERE id NOT IN (SELECT id FROM {workers})
 
--- fragment: alive
+-- fragment: MAX_SILENCE
 -- Workers write once a minute.
-w.seen_at>={look_at}-150
+150
+
+-- fragment: alive
+w.seen_at>={look_at}-{MAX_SILENCE}
 
 -- name: workers
 -- parameters: now

@@ -47,6 +47,12 @@ class Heartbeat:
         self._overdue = overdue
         self._task: asyncio.Task[None] | None = None
         self._copy: list[str] = []
+        self._is_announced = False
+
+    async def announce(self) -> None:
+        """Enter the list of live workers before `start`, so that a service that starts next sees this one's jobs."""
+        self._is_announced = True
+        await self._api.run([self._statement("worker_seen", orjson.dumps(self._describe()).decode())])
 
     def start(self, subscriptions: Iterable[Subscription], *, prune: bool) -> None:
         """Start to report. With `prune`, the first report deletes those that are older than a week."""
@@ -60,14 +66,16 @@ class Heartbeat:
 
     async def stop(self, timeout: float) -> None:
         """Report that the worker has ended, unless that takes too long."""
-        if self._task is None:
-            return
-        self._task.cancel()
-        await asyncio.gather(self._task, return_exceptions=True)
         leave = [self._statement("worker_left"), [self._api.statements.operate["selections_drop"]]]
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
+            leave.insert(0, self._copy)
+        elif not self._is_announced:
+            return
         try:
             async with asyncio.timeout(timeout):
-                await self._api.run([self._copy, *leave])
+                await self._api.run(leave)
         except (RqfastError, TimeoutError) as error:
             log.debug("could not report the end of worker %r: %s", self._worker_id, error)
 

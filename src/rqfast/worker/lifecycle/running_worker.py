@@ -181,6 +181,8 @@ class RunningWorker:
                 log.warning(
                     "%s: max_attempts= is not set, so a message that keeps failing blocks its group", consumer.name
                 )
+        if self._worker.schedules:
+            await self._heartbeat.announce()
         await store_schedules(self.transport, self._worker.name, self._worker.schedules)
         self.lease_renewer.start([one.slots for one in self.consumers])
         paused = await self.pauses.start(self.consumers)

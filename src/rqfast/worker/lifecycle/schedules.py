@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import orjson
 
 from ...arguments.schedules import MAX_LATE, Rule
-from ...errors import RqfastError
+from ...errors import ConfigError, RqfastError
 from ...transport.aio import AsyncTransport
 from ..payloads.type_hints import signature
 
@@ -33,7 +33,12 @@ class Schedule(NamedTuple):
 
 
 class Stored(NamedTuple):
-    """A schedule as the queue has it. `waiting_run` is the seq of its last run, if no handler has begun that."""
+    """A schedule as the queue has it.
+
+    Attributes:
+        waiting_run: the seq of its last run, if no handler has begun that.
+        is_served: whether a live worker of the service that has declared it has this job.
+    """
 
     group: str
     rule: Rule
@@ -42,6 +47,7 @@ class Stored(NamedTuple):
     is_paused: bool
     is_group_paused: bool
     waiting_run: int | None
+    is_served: bool
 
 
 async def read_schedules(transport: AsyncTransport[Any], names: Iterable[str]) -> dict[str, Stored]:
@@ -52,16 +58,20 @@ async def read_schedules(transport: AsyncTransport[Any], names: Iterable[str]) -
 
 
 async def store_schedules(transport: AsyncTransport[Any], worker: str, declared: Sequence[Schedule]) -> None:
-    """Store the schedules of a starting worker.
+    """Store the schedules of a starting worker. It must be in the list of live workers.
 
     Those that it no longer declares stay, because older workers may still run during a deploy.
+
+    Raises:
+        ConfigError: another live service has a job with one of these names.
     """
     names = {one.name for one in declared}
-    before = await read_schedules(transport, names) if names else {}
+    before = await _read_own(transport, worker, names)
     for one in declared:
         if one.name in before:
             await _take_over(transport, one, before[one.name])
         await transport.worker_api.schedule(*one)
+    await _read_own(transport, worker, names)  # Another service may have started at the same time.
     for stored in await transport.schedules():
         if stored.worker == worker and stored.name not in names:
             log.warning(
@@ -71,6 +81,19 @@ async def store_schedules(transport: AsyncTransport[Any], worker: str, declared:
                 worker,
                 shlex.quote(stored.name),
             )
+
+
+async def _read_own(transport: AsyncTransport[Any], worker: str, names: set[str]) -> dict[str, Stored]:
+    """Like `read_schedules`, but raise `ConfigError` if one of them belongs to another live service."""
+    found = await read_schedules(transport, names) if names else {}
+    for name, stored in found.items():
+        if stored.is_served and stored.rule.worker != worker:
+            raise ConfigError(
+                f"worker {worker!r} cannot have the job {name!r}, because the running worker {stored.rule.worker!r} "
+                f"has a job of that name. {CLASH_ADVICE}. If the job has moved, stop that worker first. One that was "
+                "killed counts as running for 150 seconds"
+            )
+    return found
 
 
 async def _take_over(transport: AsyncTransport[Any], declared: Schedule, stored: Stored) -> None:
