@@ -193,6 +193,10 @@ class QueueMissing(SchemaError):
     """The queue or its file does not exist. Internal: callers catch it as `SchemaError`."""
 
 
+class NotTakenOver(QueueMissing):
+    """The tables of harel exist, but rqfast has not opened them yet. Internal, like its base."""
+
+
 _MAX_LISTED = 5_000_000
 
 

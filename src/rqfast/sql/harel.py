@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Iterable, Sequence
 
-from ..errors import QueueMissing, SchemaError
+from ..errors import NotTakenOver, QueueMissing, SchemaError
 from .names import harel_prefix, quote
 
 log: logging.Logger = logging.getLogger("rqfast")
@@ -60,6 +60,8 @@ def check_new_queue(
             raise SchemaError(advice)
         log.warning("%s. The tables of harel are empty, so the default queue is created next to them", advice)
     wanted = harel_prefix(queue)
+    if wanted in found and not create:
+        raise NotTakenOver(f'queue {queue!r} does not exist until a program connects with prefix="{wanted}"')
     if wanted is not None and wanted not in found:
         # SQLite ignores the case of table names, but our comparisons do not.
         for prefix in found:

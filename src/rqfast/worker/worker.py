@@ -7,7 +7,8 @@ import inspect
 import logging
 import os
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from datetime import timedelta, tzinfo
 from typing import Any, Self, TypeVar, Unpack
 
@@ -16,7 +17,7 @@ from ..arguments.database_url import parse_database_url
 from ..arguments.options import default_worker_id, reject_unknown_options
 from ..arguments.schedules import Rule
 from ..encoding.process_bound import ProcessBound
-from ..errors import ConfigError, InvalidMessage, RqfastError
+from ..errors import ConfigError, InvalidMessage, NotTakenOver, QueueMissing, RqfastError
 from ..hooks import Event, Hooks, call_hooks, validate_hooks
 from ..inbox.table import Inbox
 from ..messages import Duration, Header
@@ -145,7 +146,10 @@ class Worker(OldWorker, ProcessBound):
         self.schedules: list[Schedule] = []
         self.startup_hooks: list[Callable[..., Any]] = []
         self.shutdown_hooks: list[Callable[..., Any]] = []
-        self._options = {"queue": queue_of(queue, options.pop("prefix", None))} | options
+        prefix = options.pop("prefix", None)
+        self._has_prefix = prefix is not None
+        with self._explaining_prefix(ConfigError):
+            self._options = {"queue": queue_of(queue, prefix)} | options
         self._run: RunningWorker | None = None
         self._starting = False
         self._stop_requested = False
@@ -155,6 +159,19 @@ class Worker(OldWorker, ProcessBound):
         self._connecting: asyncio.Task[AsyncTransport[Any]] | None = None
         self._closing: AsyncTransport[Any] | None = None
         self._lock = threading.Lock()
+
+    @contextmanager
+    def _explaining_prefix(self, kind: type[RqfastError]) -> Iterator[None]:
+        """If the worker has `prefix=`, explain that option in errors of this kind."""
+        try:
+            yield
+        except kind as error:
+            if not self._has_prefix:
+                raise
+            raise ConfigError(
+                f"{error}. Worker(prefix=) opens an existing queue in the tables of harel. To serve the groups whose "
+                "names begin with a text, use @worker.subscriber(prefix=) instead"
+            ) from None
 
     # -- declaring ----------------------------------------------------------------------------------------
 
@@ -384,6 +401,14 @@ class Worker(OldWorker, ProcessBound):
         options = self._options | self.queue_options
         if options["queue"] is None:
             del options["queue"]  # Nobody has chosen the default queue, so connect_async may warn about RQFAST_QUEUE.
+        with self._explaining_prefix(QueueMissing):
+            if self._has_prefix and options.get("create", True):
+                # Somebody who meant a prefix of groups would serve a new, empty queue. So only take over harel's.
+                with suppress(NotTakenOver):
+                    return await self._open(url, options | {"create": False})
+            return await self._open(url, options)
+
+    async def _open(self, url: str, options: dict[str, Any]) -> AsyncTransport[Any] | None:
         connection = connect_async(url, hooks=self.hooks, **options)
         connecting: asyncio.Task[AsyncTransport[Any]] = asyncio.ensure_future(connection)
         slow_log = asyncio.ensure_future(_log_if_slow(self.name, connection))

@@ -19,6 +19,7 @@ from django.tasks.signals import task_finished, task_started
 from django.utils.json import normalize_json
 
 from ...errors import ConfigError
+from ...sql.names import queue_of
 from ...sql.task_results import RESULTS_TABLE, save_result
 from ...texts.text import describe_exception
 from ...transport.user_sql import Database
@@ -56,6 +57,8 @@ class TaskRunner:
     def __init__(self, backend: RqfastBackend) -> None:
         self._backend = backend
         options = {"create": True, **backend.connect_options, **backend.worker_options}
+        # The backend creates its queue, also one that `prefix` names. A worker with that option would not.
+        options["queue"] = queue_of(options.get("queue"), options.pop("prefix", None))
         self.worker = Worker(options.pop("url"), name="django", **options)
         self.worker.on_startup(_create_table)
         for name, band in (("tasks", 0), ("urgent tasks", band_of(1))):
