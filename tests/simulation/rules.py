@@ -31,9 +31,7 @@ def calls_of(records):
 
 
 def may_have_lost_its_lease(world, call):
-    """A plain handler also keeps running when its worker has stopped."""
-    is_abandoned = call.service.is_plain and call.ended > call.process.stopped
-    return is_abandoned or any(call.began < end + VISIBILITY and begin < call.ended for begin, end in world.outages)
+    return any(call.began < end + VISIBILITY and begin < call.ended for begin, end in world.outages)
 
 
 def counted_crashes(record):

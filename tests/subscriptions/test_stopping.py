@@ -44,6 +44,15 @@ def next_attempts(place: Place) -> dict[str, int]:
     return found
 
 
+def release_after_exit(place: Place) -> list[str]:
+    """End the wait of the groups whose plain handlers ran until their process ended. Return these groups."""
+    with connect(place.url, **place.options) as transport:
+        groups = [one.group_id for one in transport.groups(state="retrying")]
+        for group in groups:
+            transport.release(group)
+    return sorted(groups)
+
+
 @pytest.mark.slow
 @posix
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "SIGINT"])
@@ -60,6 +69,8 @@ def test_a_signal(place: Place, tmp_path: Path, handler: str, number: int) -> No
         counts = child.counts()
     finally:
         child.close()
+    is_plain = handler == "plain_sleeps"
+    assert release_after_exit(place) == (["a", "b"] if is_plain else [])
     assert place.held() == []
     assert "begins 2 1" not in lines(tmp_path), "it claimed after the signal"
     if in_time:
@@ -67,7 +78,7 @@ def test_a_signal(place: Place, tmp_path: Path, handler: str, number: int) -> No
         assert (counts["claimed"], counts["acked"], counts["given_back"]) == (2, 2, 0)
         assert next_attempts(place) == {"a": 1}
     else:
-        assert (counts["claimed"], counts["acked"], counts["given_back"]) == (2, 0, 2)
+        assert (counts["claimed"], counts["acked"], counts["given_back"]) == (2, 0, 0 if is_plain else 2)
         assert next_attempts(place) == {"a": 1, "b": 1}, "the shutdown spent attempts"
     assert counts["failed"] == counts["lost"] == 0
 
@@ -83,9 +94,10 @@ def test_a_second_signal_stops_at_once(place: Place, tmp_path: Path, handler: st
         child.wait_for("stops")
         child.signal(signal.SIGINT)
         assert child.ended(BOUND) == 0
-        assert child.counts()["given_back"] == 1
+        assert child.counts()["given_back"] == (handler != "plain_sleeps")
     finally:
         child.close()
+    assert release_after_exit(place) == (["a"] if handler == "plain_sleeps" else [])
     assert place.held() == []
     assert next_attempts(place) == {"a": 1}
 
@@ -111,7 +123,12 @@ def test_leases_are_extended_after_a_signal(embedded_place: Place, tmp_path: Pat
         assert child.counts()["extended"] > 0
     finally:
         child.close()
-    assert embedded_place.held() == []
+
+    async def comes_again() -> None:
+        async with embedded_place.connect() as transport:
+            assert (await transport.claim(wait=SECONDS)).attempts == 1
+
+    run(comes_again())
 
 
 @pytest.mark.virtual_time

@@ -12,6 +12,7 @@ import contextvars
 import heapq
 import itertools
 import math
+import sys
 import threading
 import time
 from functools import partial
@@ -47,6 +48,8 @@ class Machine:
         replace(time, "monotonic", lambda: self.now)
         replace(time, "time", lambda: epoch + self.now)
         replace(lease_renewal, "LoopThread", _loop_thread)
+        if late_handlers := sys.modules.get("rqfast.worker.lifecycle.late_handlers"):  # Older releases lack it.
+            replace(late_handlers, "LoopThread", _loop_thread)
         replace(threads.DaemonThreadPool, "run", lambda pool, work: HandlerThread(pool.loop, work).future)
         if hasattr(threads.DaemonThreadPool, "is_free"):
             replace(threads.DaemonThreadPool, "is_free", lambda pool: True)
@@ -158,7 +161,7 @@ class HandlerThread(threading.Thread):
 
 def _loop_thread():
     loop = asyncio.get_running_loop()
-    return SimpleNamespace(loop=type(loop)(loop.machine, loop.process), stop=lambda: None)
+    return SimpleNamespace(loop=type(loop)(loop.machine, loop.process), stop=lambda: None, is_alive=bool)
 
 
 def _result_of(work):

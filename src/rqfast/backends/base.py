@@ -215,6 +215,10 @@ class Backend(Protocol):
     def clone(self) -> Self:
         """Return a second backend for the same queue, for another event loop. Close it before this one."""
 
+    def clone_apart(self) -> Backend:
+        """Like `clone`, but the second backend keeps working when this one is closed."""
+        return self.clone()
+
     async def open(self) -> None:
         """Connect, and create the queue's tables if they are missing."""
 

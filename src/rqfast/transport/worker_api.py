@@ -63,6 +63,7 @@ class WorkerApi:
         time_of_day: returns the machine's time, or that of the option `clock`.
         run_timers: publishes the due runs of schedules and removes expired messages. Waiting claims do this too.
         clone: makes a second transport for the same queue, for another event loop. Close it before the first one.
+        clone_apart: makes one that keeps working when the first one is closed.
     """
 
     def __init__(self, transport: AsyncTransport[Any]) -> None:
@@ -70,6 +71,9 @@ class WorkerApi:
         self._dispatcher = dispatcher = transport._dispatcher
         self._operations = transport._operations
         self.clone: Callable[[], AsyncTransport[Any]] = transport._clone
+        self.clone_apart: Callable[[], AsyncTransport[Any]] = lambda: transport._with(
+            transport._options, backend.clone_apart()
+        )
         self.key: Hashable = backend.key
         self.queue: str | None = transport._options.queue
         self.statements: Statements = backend.statements

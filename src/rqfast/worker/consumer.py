@@ -49,6 +49,7 @@ class Shared:
 
     Attributes:
         on_fatal: called with an error that a retry cannot fix.
+        keep_late: see `LateHandlers.keep`.
     """
 
     hooks: HookSet
@@ -56,6 +57,7 @@ class Shared:
     quarantine: Quarantine
     limits: KnownLimits
     on_fatal: Callable[[BaseException], None]
+    keep_late: Callable[[Delivery, float], None]
 
 
 class Consumer:
@@ -87,7 +89,7 @@ class Consumer:
         events = EventEmitter(self.name, source.name, shared.hooks, source.now)
         self._changed = asyncio.Event()
         self.settler: Settler = Settler(
-            subscription, source, visibility, events, self.notify, self._changed.set, shared.on_fatal
+            subscription, source, visibility, events, self.notify, self._changed.set, shared.on_fatal, shared.keep_late
         )
         self._in_flight = ClaimsInFlight(self.settler, self._changed.set)
         self.active: set[Delivery] = self.settler.active

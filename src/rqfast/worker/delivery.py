@@ -149,6 +149,11 @@ class Delivery:
         return self._started > -math.inf
 
     @property
+    def is_in_thread(self) -> bool:
+        """Whether a plain handler or the plain function of a step is working on it. Any thread may read this."""
+        return self.has_started and any(self in one for one in self.threads.in_use.copy().values())
+
+    @property
     def counted_attempt(self) -> int:
         """Which attempt this is for `max_attempts`. Interrupted ones do not count."""
         return self.message.attempts if self.past is None else self.past.failures + 1

@@ -173,6 +173,10 @@ class SqliteBackend(Backend):
         """Return a clone that shares the threads. A forked child has lost those, and gets new ones."""
         return SqliteBackend(self._database, self.hub.path, self if self._pid == os.getpid() else None)
 
+    def clone_apart(self) -> SqliteBackend:
+        """Open the file again. A database in memory ends with its connection."""
+        return SqliteBackend(self._database.again()) if self._database.is_file else self.clone()
+
     async def open(self) -> None:
         # A transport can be created before a fork and opened after it.
         self._pid = os.getpid()

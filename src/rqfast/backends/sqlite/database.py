@@ -15,6 +15,7 @@ import uuid
 import weakref
 from collections.abc import Hashable
 from contextlib import suppress
+from copy import copy
 from itertools import count
 from typing import Any
 
@@ -111,6 +112,13 @@ class SqliteDatabase:
         self._sent: tuple[Batch, Program | SingleProgram, list[Any]] | None = None
         self._upkeep = Upkeep(self.statements, self.clock)
         self._prune_start = ""
+        self._options, self._synchronous = options, synchronous
+
+    def again(self) -> SqliteDatabase:
+        """Return the same queue with other connections, not yet open. It does not create a queue that was dropped."""
+        options = copy(self._options)
+        options.create = False
+        return SqliteDatabase(self.path, options, self._synchronous, self.busy_timeout)
 
     # -- opening ------------------------------------------------------------------------------------------
 

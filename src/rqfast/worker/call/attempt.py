@@ -7,14 +7,15 @@ import logging
 from collections.abc import Sequence
 from contextvars import copy_context
 from functools import partial
+from itertools import repeat
 from typing import Any
 
 from ...texts.text import describe_for_log
 from ..context import Context
-from ..delivery import Delivery
-from ..outcomes import Ack, Outcome
+from ..delivery import Delivery, State
+from ..outcomes import ACK, Ack, Outcome
 from ..steps.steps import HandlerCall, Steps
-from .results import result_of
+from .results import result_of, result_of_batch
 from .threads import for_future
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
@@ -33,12 +34,11 @@ class Attempt(HandlerCall):
         is_direct: whether `DirectCalls` calls the handler.
     """
 
-    __slots__ = ("_deliveries", "_error", "_excused", "_result", "_subscription", "_timed_out", "_timer", "_was_called")
+    __slots__ = ("_error", "_excused", "_result", "_subscription", "_timed_out", "_timer", "_was_called")
 
     def __init__(self, deliveries: Sequence[Delivery], is_direct: bool = False) -> None:
         first = deliveries[0]
-        HandlerCall.__init__(self, first.threads.loop)
-        self._deliveries = deliveries
+        HandlerCall.__init__(self, first.threads.loop, deliveries)
         self._subscription = first.subscription
         self._timer: asyncio.TimerHandle | None = None
         self._timed_out = False
@@ -128,13 +128,31 @@ class Attempt(HandlerCall):
 
     def call_in_thread(self, payload: Any) -> tuple[Any, BaseException | None]:
         """Call a plain handler in this thread. Return its result and its exception."""
+        first = self._deliveries[0]
+        first.threads.in_use[self] = self._deliveries
         try:
+            if first.state is not State.RUNNING:
+                raise asyncio.CancelledError  # The slot has given up, perhaps before it could see the entry above.
             result, error = self.call(payload), None
+            self._ack_if_late(result)
         except BaseException as raised:
             result, error = None, for_future(raised)
+        finally:
+            del first.threads.in_use[self]
         if result is not None or error is not None or self._steps is not None:
             self.keep_variables()
         return result, error
+
+    def _ack_if_late(self, value: Any) -> None:
+        """If `LateHandlers` has the messages, let it acknowledge those that need nothing else. The others go back."""
+        if self._deliveries[0].state is not State.FINISHED or self._steps is not None or self._subscription.run:
+            return
+        result = result_of_batch(value, len(self._deliveries), True) if self._subscription.batch else result_of(value)
+        for delivery, one in zip(
+            self._deliveries, result if isinstance(result, list) else repeat(result), strict=False
+        ):
+            if _is_only_ack(one):
+                delivery.outcome = ACK
 
     def keep_variables(self) -> None:
         """Keep the context variables of the handler, which has just ended here. Its failure is reported with them."""

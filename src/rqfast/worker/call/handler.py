@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
@@ -15,8 +14,6 @@ from ..sources.sources import MessageSource
 from ..subscription import Subscription
 from .attempt import Attempt
 from .results import lists_outcomes, result_of, result_of_batch
-
-log: logging.Logger = logging.getLogger("rqfast.worker")
 
 CallResult: TypeAlias = Outcome | BaseException | list[BaseException] | None
 """The outcome or error of a call, or one for each message. None means that they were unclaimed or lost."""
@@ -122,24 +119,19 @@ class HandlerRunner:
         return not delivery.lease_lost
 
     def _handle_cancellation(self, deliveries: Sequence[Delivery]) -> bool:
-        """Unclaim the messages if the worker cancelled the handler. Return whether it did.
+        """Unclaim the messages if the worker cancelled the handler, or if its thread runs on. Return whether it did.
 
-        The worker does so when it stops, or when a lease was lost.
+        The worker cancels handlers when it stops, or when a lease was lost.
 
         Raises:
             CancelledError: the worker stops.
         """
         stops = self._stopping.is_set() and is_task_cancelled()
-        if not stops and not any(delivery.lease_lost for delivery in deliveries):
+        if not stops and not any(delivery.lease_lost or delivery.is_in_thread for delivery in deliveries):
             return False
         for delivery in deliveries:
             if delivery.lease_lost:
                 self._settler.lose(delivery)
-            if stops and not self._subscription.signature.is_async:
-                log.warning(
-                    "%s: the handler of %s did not end in time; the message is returned to its group, and the result "
-                    "of the handler will be discarded", self._subscription.name, delivery,
-                )  # fmt: skip
         self._settler.unclaim(deliveries)
         if stops:
             raise asyncio.CancelledError

@@ -153,10 +153,11 @@ class Slots:
         for task in tasks:
             unfinished = self._unfinished(task)
             for delivery in unfinished:
-                log.error(
-                    "%s: the handler of %s does not stop; the message is returned to its group, and the result of the "
-                    "handler will be discarded", self._subscription.name, delivery,
-                )  # fmt: skip
+                if not delivery.is_in_thread:
+                    log.error(
+                        "%s: the handler of %s does not stop; the message is returned to its group, and the result of "
+                        "the handler will be discarded", self._subscription.name, delivery,
+                    )  # fmt: skip
             self._settler.unclaim(unfinished)
             self._release(task)
         return tasks

@@ -11,7 +11,7 @@ import queue
 import threading
 import time
 import weakref
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -45,6 +45,7 @@ class DaemonThreadPool:
         max_callers: how many calls a subscription should have at once. If threads are lacking, it is one more than
             there are. That call waits, and keeps trying to start a thread.
         waiting: how many callers wait for a thread. Any thread may read it.
+        in_use: the deliveries of each call that is running the user's code. Its thread adds and removes the entry.
     """
 
     def __init__(
@@ -62,6 +63,7 @@ class DaemonThreadPool:
         self._count = self._busy = 0
         self.max_callers: float = math.inf
         self.waiting: int = 0
+        self.in_use: dict[object, Sequence[object]] = {}
         self._line = asyncio.Lock()
         self._has_ended = asyncio.Event()
         self._refusal = ""

@@ -28,6 +28,7 @@ from ..sources.sources import MessageSource, QueueSource
 from ..subscription import Subscription
 from .burst import wait_until_done
 from .heartbeat import Heartbeat
+from .late_handlers import LateHandlers
 from .lease_renewal import LeaseRenewer
 from .overlaps import warn_about_escaped_pauses
 from .paused_subscriptions import Pauses
@@ -73,7 +74,8 @@ class RunningWorker:
         self._error: BaseException | None = None
         self._threads = DaemonThreadPool(self.loop, f"rqfast-{worker.name}", self._count_discarded, self._on_fatal)
         limits = KnownLimits(transport.worker_api.statements)
-        self._shared = Shared(self.hooks, self._threads, Quarantine(self._on_fatal), limits, self._on_fatal)
+        late = LateHandlers(transport.worker_api.clone_apart)
+        self._shared = Shared(self.hooks, self._threads, Quarantine(self._on_fatal), limits, self._on_fatal, late.keep)
         self.lease_renewer: LeaseRenewer = LeaseRenewer(transport)
 
     @property

@@ -161,7 +161,7 @@ class FailurePolicy:
         on_error = self._subscription.on_error
         assert on_error is not None
         try:
-            call = HandlerCall(asyncio.get_running_loop())
+            call = HandlerCall(asyncio.get_running_loop(), (delivery,))
             call.enter()
             result = on_error(error, Context(delivery, call))
             if asyncio.iscoroutine(result):

@@ -35,6 +35,7 @@ class Settler:
         notify: called when there is something to send.
         on_answer: called when settlements have their results.
         on_fatal: called with an error that a retry cannot fix.
+        keep_late: see `LateHandlers.keep`.
 
     Attributes:
         active: the messages in work. The settler removes those that are finished.
@@ -52,6 +53,7 @@ class Settler:
         notify: Callable[[], None],
         on_answer: Callable[[], None],
         on_fatal: Callable[[BaseException], None],
+        keep_late: Callable[[Delivery, float], None],
     ) -> None:
         self._name = subscription.name
         self._is_inbox = subscription.inbox is not None
@@ -62,6 +64,7 @@ class Settler:
         self._notify = notify
         self._on_answer = on_answer
         self._on_fatal = on_fatal
+        self._keep_late = keep_late
         self._loop = asyncio.get_running_loop()
         # A trigger of a user table chooses its own error text, which may look like that of a missing table.
         self._outages = OUTAGES if subscription.inbox else (*OUTAGES, SchemaError)
@@ -120,6 +123,8 @@ class Settler:
     def unclaim(self, deliveries: Iterable[Delivery], delay: float = 0.0) -> None:
         """Return messages to their groups without counting the attempt. One of a run takes those after it with it.
 
+        A message that a thread still works on goes back only when that work has ended.
+
         Args:
             delay: how long the groups wait, in seconds. This is only for messages that no handler has seen.
         """
@@ -137,7 +142,11 @@ class Settler:
                     continue
                 if self._has_runs:
                     runs.add(delivery.group_id)
-                self.add(delivery)
+                if delivery.is_in_thread:
+                    self._keep_late(delivery, self._visibility)
+                    self._notify()
+                else:
+                    self.add(delivery)
 
     async def wait(self, delivery: Delivery) -> bool:
         """Wait until a message is settled. Return whether it is done for good.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from copy import deepcopy
 from dataclasses import dataclass
@@ -61,13 +61,14 @@ class HandlerCall:
         task: the task that runs the handler's coroutine, if it has one.
     """
 
-    __slots__ = ("_is_over", "_steps", "loop", "task")
+    __slots__ = ("_deliveries", "_is_over", "_steps", "loop", "task")
 
     # Two threads of a handler may start their first steps at once.
     _lock = Lock()
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, deliveries: Sequence[Delivery]) -> None:
         self.loop = loop
+        self._deliveries = deliveries
         self.task: asyncio.Task[Any] | None = None
         self._steps: Steps | None = None
         self._is_over = False
@@ -248,8 +249,13 @@ class Steps(RunningSteps):
 
     def _call_function(self, step: StepCall) -> Any:
         assert step.function is not None
-        with self.collecting(step):
-            return step.function()
+        in_use = step.delivery.threads.in_use
+        in_use[step] = self._handler._deliveries
+        try:
+            with self.collecting(step):
+                return step.function()
+        finally:
+            del in_use[step]
 
     async def _await_function(self, step: StepCall, awaitable: Any) -> Any:
         with self.collecting(step):
