@@ -1,8 +1,10 @@
 """Fill, back up, damage and restore databases."""
 
+import shutil
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -30,8 +32,8 @@ def url(request: pytest.FixtureRequest) -> Iterator[str]:
             yield cluster.url
 
 
-def backup(url: str, file: str = "backup.db") -> Ran:
-    return call("backup", file, "--url", url)
+def backup(url: str, file: str = "backup.db", *options: str) -> Ran:
+    return call("backup", file, "--url", url, *options)
 
 
 def restore(url: str, file: str = "backup.db") -> Ran:
@@ -46,6 +48,12 @@ def publish(url: str, *events: object) -> None:
 def events(url: str) -> list[object]:
     with rqfast.connect(url, create=False) as queue:
         return [message.event for message in queue.peek("a", 100)]
+
+
+def saved_events(file: str = "backup.db") -> list[object]:
+    """Return the events in a backup. Opening the file itself as a queue would change it."""
+    with TemporaryDirectory() as folder:
+        return events(shutil.copy(file, folder))
 
 
 def dump(file: str) -> list[str]:

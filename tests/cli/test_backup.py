@@ -119,52 +119,13 @@ def test_a_damaged_file_keeps_the_last_backup_and_is_restored_from_it(damage: st
 
 
 @pytest.mark.parametrize("file", ["q.db", "q.db-wal", "open.db", ".", "-", "new/", "new/b.db", "http://a:hunter2@b"])
-def test_a_backup_refuses_a_wrong_place(file: str) -> None:
+@pytest.mark.parametrize("options", [(), ("--overwrite",)])
+def test_a_backup_refuses_a_wrong_place(file: str, options: tuple[str, ...]) -> None:
     publish("q.db", 1)
     with rqfast.connect("open.db"):
-        done = backup("q.db", file)
+        done = backup("q.db", file, *options)
     assert done.status in (1, 2) and "hunter2" not in done.err and "bug" not in done.err
     assert (events("q.db"), events("open.db"), len(os.listdir())) == ([1], [], 2)
-
-
-def test_a_backup_replaces_an_opened_backup_but_not_another_queue(url):
-    publish(url, 1)
-    publish("other.db", "other")
-    done = backup(url, "other.db")
-    assert done.status == 1 and "other.db is another database" in done.err
-    assert events("other.db") == ["other"]
-
-    assert backup(url).ok and events("backup.db") == [1]
-    publish(url, 2)
-    assert backup(url).ok and events("backup.db") == [1, 2]
-
-
-@pytest.mark.parametrize("saved", [[], [1]], ids=["empty", "with a message"])
-def test_swapped_arguments_do_not_replace_a_queue_by_its_backup(saved):
-    publish("q.db", *saved)
-    assert backup("q.db").ok
-    publish("q.db", 2)
-    done = backup("backup.db", "q.db")
-    assert done.status == 1 and "backup.db looks like its backup" in done.err and "rqfast restore" in done.err
-    assert events("q.db") == [*saved, 2]
-    assert backup("q.db").ok and events("backup.db") == [*saved, 2]
-
-
-def test_a_newer_backup_replaces_an_opened_copy_of_it():
-    for number in range(2):
-        publish("q.db", number)
-        assert backup("q.db").ok and backup("backup.db", "staging.db").ok
-        assert events("staging.db") == list(range(number + 1))
-
-
-def test_a_restored_queue_replaces_its_opened_backup():
-    publish("q.db", 1)
-    assert backup("q.db", "monday.db").ok
-    publish("q.db", 2)
-    assert backup("q.db").ok and events("backup.db") == [1, 2]
-    assert restore("q.db", "monday.db").ok
-    assert backup("q.db").ok and events("backup.db") == [1]
-    assert restore("new.db").ok and backup("new.db").ok
 
 
 def test_own_functions_and_another_page_size_survive() -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.backups import backup, behind_proxy, dump, events, publish, restore
+from tests.cli.backups import backup, behind_proxy, dump, events, publish, restore, saved_events
 from tests.cli.backups import url as url
 from tests.support.cluster import Cluster
 from tests.support.command import SECONDS, call, environment, rqfast_command
@@ -198,4 +198,4 @@ def test_snapshots_and_vacuum_do_not_disturb_a_backup() -> None:
         for number in range(1, 6):
             publish(cluster.url, "x" * 1_000_000)
             assert call("backup", "backup.db", "--url", cluster.url).ok
-            assert len(events("backup.db")) == number
+            assert len(saved_events()) == number

@@ -19,6 +19,7 @@ from . import file_backup as files
 from .backup_check import Unchecked
 from .backup_folder import temporary_folder
 from .backup_formats import copy_backup
+from .backup_mark import is_unchanged_backup, mark_as_backup
 from .file_backup import Progress
 from .schema_admin import with_admin_connection
 
@@ -40,16 +41,17 @@ class Backup:
     left_out: list[str] = field(default_factory=list)
 
 
-def write_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Backup:
-    """Write a backup. It gets its name only when it is checked and on the disk, so a failure keeps the previous one."""
+def write_backup(where: DatabaseUrl, file: Path, progress: Progress, *, overwrite: bool = False) -> Backup:
+    """Write a backup. It gets its name only when it is checked and on the disk, so a failure keeps the previous one.
+
+    Args:
+        overwrite: also replace a file that is not an unchanged backup.
+    """
     _require_other_file(where, file)
     file = file.resolve()
     if not file.parent.is_dir():
         raise ConfigError(f"the folder {file.parent} does not exist; create it first")
-    for ending in files.SIDE_FILES:
-        # SQLite would apply an old log to the new file.
-        if os.path.exists(f"{file}{ending}"):
-            raise ConfigError(f"{file} is in use or was not closed, as {file.name}{ending} exists; choose another name")
+    _require_replaceable(file, overwrite)
     with (
         _needing_space(file.parent, "Free some space there"),
         temporary_folder(file.parent, ".rqfast-backup-") as folder,
@@ -64,18 +66,10 @@ def write_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Backup:
         tables, unchecked = files.check(copy, name, progress)
         _require_readable(where, name, unchecked)
         backup = Backup(file, tables, copy.stat().st_size, unchecked)
-        if files.is_other_queue_file(file, copy):
-            raise ConfigError(
-                f"{file} is another database, so it was not replaced; FILE names the new backup, and --url the "
-                "database to copy. To use this name, delete the file first"
-            )
-        if not where.is_rqlite and files.is_backup_of(_path(where), copy, file):
-            raise ConfigError(
-                f"{file} is a queue, and {_path(where)} looks like its backup, so it was not replaced; FILE names the "
-                "new backup, and --url the database to copy. To return to a backup, use rqfast restore. To use this "
-                "name, delete the file first"
-            )
+        mark_as_backup(copy)
         _flush(copy, os.O_RDWR)
+        # A program may have used the file in the meantime.
+        _require_replaceable(file, overwrite)
         with suppress(FileNotFoundError, PermissionError):
             files.copy_access(file, copy)
         copy.replace(file)
@@ -88,6 +82,11 @@ def write_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Backup:
 def read_backup(where: DatabaseUrl, file: Path, progress: Progress) -> Iterator[Backup]:
     """Yield a checked, temporary copy of a backup or a queue file, for `restore_backup`, which changes it."""
     _require_other_file(where, file)
+    if not where.is_rqlite and file.exists() and is_unchanged_backup(_path(where)) and not is_unchanged_backup(file):
+        raise ConfigError(
+            f"{_path(where)} is a backup, so it was not replaced; FILE names the backup to read, and --url the "
+            "database to replace. To use this name for a database, delete the file first"
+        )
     parent = Path(gettempdir())
     with temporary_folder(parent, "rqfast-restore-") as folder:
         copy = folder / "copy"
@@ -115,6 +114,18 @@ def restore_backup(where: DatabaseUrl, backup: Backup, progress: Progress) -> Pa
         return files.replace(_path(where), backup.path, progress)
     asyncio.run(with_admin_connection(where, lambda database: clusters.load(database, backup.path, progress)))
     return None
+
+
+def _require_replaceable(file: Path, overwrite: bool) -> None:
+    if found := files.side_files(file):
+        # SQLite would apply an old log to the new file.
+        raise ConfigError(f"{file} is in use or was not closed, as {found[0].name} exists; choose another name")
+    # An empty file, as from mktemp, has nothing to lose.
+    if not overwrite and file.exists() and file.stat().st_size and not is_unchanged_backup(file):
+        raise ConfigError(
+            f"{file} is not an unchanged backup, so it was not replaced; FILE names the new backup, and --url the "
+            "database to copy. To return to a backup, use rqfast restore. To replace this file, pass --overwrite"
+        )
 
 
 def _require_readable(where: DatabaseUrl, name: str, unchecked: list[Unchecked]) -> None:

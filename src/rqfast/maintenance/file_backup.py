@@ -7,7 +7,7 @@ import secrets
 import sqlite3
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TypeAlias
 
@@ -23,8 +23,8 @@ Progress: TypeAlias = Callable[[str, int, int | None], None]
 
 # The endings of the files that SQLite keeps next to a database.
 SIDE_FILES = ("-wal", "-shm", "-journal")
-# How a database begins, the position of its write version, and the value that this has in WAL mode.
-MAGIC, WRITE_VERSION, WAL = b"SQLite format 3\0", 18, b"\2"
+# How a database begins.
+MAGIC = b"SQLite format 3\0"
 # The position of the four bytes with the version of the SQLite that last wrote to the file.
 WRITER = 96
 BUSY_TIMEOUT = 10.0
@@ -81,44 +81,9 @@ def tables(path: Path) -> list[str]:
         return [name for (name,) in db.execute(SQL["tables"])]
 
 
-def is_other_queue_file(file: Path, copy: Path) -> bool:
-    """Return whether a closed file was used as a queue, and is not the database that `copy` comes from."""
-    return _was_queue(file) and _identity(file) != _identity(copy)
-
-
-def is_backup_of(source: Path, copy: Path, file: Path) -> bool:
-    """Return whether `source` is a backup that lacks later messages of the queue in `file`. `copy` is its copy.
-
-    A source that was opened as a queue does not count. After a restore, it rightly lacks messages of its backup.
-    """
-    if not _was_queue(file) or _was_queue(source):
-        return False
-    later = _last_ids(file)
-    return any(later.get(table, 0) > last for table, last in _last_ids(copy).items())
-
-
-def _was_queue(path: Path) -> bool:
-    """Return whether a file is in WAL mode. A queue puts its file into that mode, and a new backup is never in it."""
-    try:
-        with path.open("rb") as stream:
-            header = stream.read(WRITE_VERSION + 1)
-    except FileNotFoundError:
-        return False
-    return header.startswith(MAGIC) and header[WRITE_VERSION:] == WAL
-
-
-def _last_ids(path: Path) -> dict[str, int]:
-    """Return the last id of each table of a closed database. A damaged one has none."""
-    with suppress(RqfastError), opened(path, "immutable=1") as db:
-        return dict(db.execute(SQL["last_ids"]).fetchall())
-    return {}
-
-
-def _identity(path: Path) -> str | None:
-    """Return the random id of a closed database. Old and damaged ones have none."""
-    with suppress(RqfastError), opened(path, "immutable=1") as db:
-        return next((str(identity) for (identity,) in db.execute(SQL["identity"])), None)
-    return None
+def side_files(path: Path) -> list[Path]:
+    """Return the files that SQLite has next to a database. It is then in use, or was not closed."""
+    return [Path(f"{path}{ending}") for ending in SIDE_FILES if os.path.exists(f"{path}{ending}")]
 
 
 def snapshot(source: Path, copy: Path, progress: Progress) -> None:
@@ -126,7 +91,7 @@ def snapshot(source: Path, copy: Path, progress: Progress) -> None:
     if not source.is_file():
         raise SchemaError(f"there is no file {source}")
     source = source.resolve()
-    is_idle = not any(os.path.exists(f"{source}{ending}") for ending in SIDE_FILES)
+    is_idle = not side_files(source)
     # On read-only storage, SQLite cannot create the side files that it needs to read a database in WAL mode.
     mode = "immutable=1" if is_idle and not os.access(source.parent, os.W_OK) else "mode=rw"
     writer = _writer(source)

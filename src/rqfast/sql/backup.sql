@@ -4,14 +4,6 @@
 -- All tables, including the user's own. A restore replaces them.
 SELECT name FROM sqlite_master WHERE type='table' AND name NOT GLOB 'sqlite_*' ORDER BY name
 
--- name: identity
--- It tells an earlier backup of this database from another queue.
-SELECT id FROM rqfast_database
-
--- name: last_ids
--- These ids only rise, so they tell a queue from its older backup. sqlite_sequence lacks tables that never had a row.
-SELECT m.name,ifnull(s.seq,0) FROM sqlite_master m LEFT JOIN sqlite_sequence s ON s.name=m.name WHERE m.type='table'
-
 -- name: identity_replace
 -- parameters: id
 -- A restored cluster keeps its identity, because its clients ignore nodes with another one.
