@@ -20,6 +20,7 @@ from .backup_check import Unchecked
 from .backup_folder import temporary_folder
 from .backup_formats import copy_backup
 from .backup_mark import is_unchanged_backup, mark_as_backup
+from .disk_sync import sync_to_disk
 from .file_backup import Progress
 from .schema_admin import with_admin_connection
 
@@ -167,6 +168,6 @@ def _require_other_file(where: DatabaseUrl, file: Path) -> None:
 def _flush(path: Path, flags: int) -> None:
     descriptor = os.open(path, flags)
     try:
-        os.fsync(descriptor)
+        sync_to_disk(descriptor)
     finally:
         os.close(descriptor)

@@ -23,8 +23,8 @@ Progress: TypeAlias = Callable[[str, int, int | None], None]
 
 # The endings of the files that SQLite keeps next to a database.
 SIDE_FILES = ("-wal", "-shm", "-journal")
-# How a database begins.
-MAGIC = b"SQLite format 3\0"
+# How a database begins, and the bytes of its header.
+MAGIC, HEADER = b"SQLite format 3\0", 100
 # The position of the four bytes with the version of the SQLite that last wrote to the file.
 WRITER = 96
 BUSY_TIMEOUT = 10.0
@@ -48,6 +48,8 @@ def opened(path: Path, mode: str = "mode=rw", *, name: str | None = None) -> Ite
         with closing(db):
             # Apple's SQLite starts in this mode, where `PRAGMA writable_schema` does nothing.
             db.setconfig(sqlite3.SQLITE_DBCONFIG_DEFENSIVE, False)
+            # Even a connection that only reads can run a checkpoint when it closes.
+            db.execute("PRAGMA fullfsync=ON")
             _skip_unreadable_objects(db)
             yield db
     except UnicodeDecodeError as error:

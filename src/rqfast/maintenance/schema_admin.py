@@ -246,6 +246,8 @@ async def _on_sqlite(url: str, timeout: float) -> AsyncIterator[AdminConnection]
                     for text, *parameters in statements:
                         db.execute(text, parameters)
 
+                # Some builds of SQLite do not sync commits in WAL mode by default.
+                db.execute("PRAGMA synchronous=FULL")
                 Reserve(path).write(db, NO_LOAD, Steps(lambda: db.execute("BEGIN IMMEDIATE"), execute, db.commit))
 
             connection.run_in_turn(transaction)

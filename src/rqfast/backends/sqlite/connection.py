@@ -241,10 +241,10 @@ class Connection:
             db = self._db = unwrapped(self._db)
             if self._is_file:
                 self._process.open.add(self)
+            # On macOS, a plain sync leaves the data in the drive's cache. This covers commits and checkpoints.
+            db.execute("PRAGMA fullfsync=ON")
             if self._prepare is not None:
                 self._prepare(db)
-            # On macOS, a plain sync lets the disk reorder writes. A power cut could then damage the file.
-            db.execute("PRAGMA checkpoint_fullfsync=ON")
             # The first read opens the write-ahead log and takes SQLite's locks.
             db.execute("PRAGMA schema_version").fetchall()
             if self._is_file:
