@@ -56,6 +56,11 @@ def saved_events(file: str = "backup.db") -> list[object]:
         return events(shutil.copy(file, folder))
 
 
+def dump_without_counters(file: str) -> list[str]:
+    """Return what `dump` does, except the rows with the ids and fences, which a restore raises."""
+    return [line for line in dump(file) if '"sqlite_sequence"' not in line and 'INTO "rqfast_state"' not in line]
+
+
 def dump(file: str) -> list[str]:
     with closing(sqlite3.connect(file)) as db:
         return list(db.iterdump())

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import rqfast
-from tests.cli.backups import DAMAGE, backup, behind_proxy, dump, events, publish, restore
+from tests.cli.backups import DAMAGE, backup, behind_proxy, dump, dump_without_counters, events, publish, restore
 from tests.cli.backups import url as url
 from tests.docs.pages import blocks
 from tests.support.cluster import Cluster, Node, wait_until
@@ -89,7 +89,8 @@ def test_backup_and_restore_next_to_a_busy_publisher(url: str) -> None:
         publisher.result()
     with rqfast.connect("backup.db") as saved, rqfast.connect(url) as queue:
         assert saved.stats().messages >= last
-        assert queue.stats().messages == confirmed[-1]
+        assert queue.peek("b", len(confirmed))[-1].seq == confirmed[-1]
+    assert confirmed == sorted(set(confirmed))
     assert call("verify", url).ok
 
 
@@ -115,7 +116,7 @@ def test_a_damaged_file_keeps_the_last_backup_and_is_restored_from_it(damage: st
     assert Path("backup.db").read_bytes() == saved
     assert sorted(os.listdir()) == ["backup.db", "q.db"]
     assert restore("q.db").ok
-    assert dump("q.db") == dump("backup.db")
+    assert dump_without_counters("q.db") == dump_without_counters("backup.db")
 
 
 @pytest.mark.parametrize("file", ["q.db", "q.db-wal", "open.db", ".", "-", "new/", "new/b.db", "http://a:hunter2@b"])
@@ -137,7 +138,7 @@ def test_own_functions_and_another_page_size_survive() -> None:
     publish("q.db", 1)
     for file in ("own.db", "wide.db"):
         assert backup(file, "a #1%20.db").ok and restore("q.db", "a #1%20.db").ok
-        assert dump("q.db") == dump(file)
+        assert dump_without_counters("q.db") == dump_without_counters(file)
 
 
 @pytest.mark.cluster("three nodes")
@@ -200,9 +201,10 @@ def test_a_broken_transfer_is_never_taken_for_a_success() -> None:
         publish(proxy.url, 2)
         proxy.cut_half(is_backup, count=3)
         assert backup(proxy.url).status == 3
-        for damage in DAMAGE.values():
-            proxy.rewrite(damage, is_backup)
-            assert backup(proxy.url).status == 1
+        for name, damage in DAMAGE.items():
+            is_cut_off = name in ("empty", "half", "last byte")
+            proxy.rewrite(damage, is_backup, count=3 if is_cut_off else 1)
+            assert backup(proxy.url).status == (3 if is_cut_off else 1)
         assert os.listdir() == ["backup.db"]
         proxy.answer(200, b'{"results":[]}', match=is_load)
         assert restore(proxy.url).status == 4

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.backups import DAMAGE, backup, dump, events, publish, restore
+from tests.cli.backups import DAMAGE, backup, dump_without_counters, events, publish, restore
 from tests.support.cluster import Cluster
 
 
@@ -25,7 +25,7 @@ def test_every_format_of_rqlite_is_restored_or_named() -> None:
             publish(cluster.url, 3)
             assert status == 200 and restore(cluster.url, "saved").ok and restore("q.db", "saved").ok
             assert Path("saved").read_bytes() == data
-            assert sorted(dump("q.db")) == sorted(dump("backup.db"))
+            assert sorted(dump_without_counters("q.db")) == sorted(dump_without_counters("backup.db"))
             assert events(cluster.url) == [1, "ä" * 100_000]
         for options in ("fmt=sql", "fmt=sql&compress"):
             Path("saved").write_bytes(cluster.leader().request("GET", f"/db/backup?{options}")[1])

@@ -20,6 +20,7 @@ from .backup_check import Unchecked
 from .backup_folder import temporary_folder
 from .backup_formats import copy_backup
 from .backup_mark import is_unchanged_backup, mark_as_backup
+from .counters import cluster_counters, file_counters, raise_counters
 from .disk_sync import sync_to_disk
 from .file_backup import Progress
 from .schema_admin import with_admin_connection
@@ -112,7 +113,9 @@ def count_tables(where: DatabaseUrl) -> int | None:
 def restore_backup(where: DatabaseUrl, backup: Backup, progress: Progress) -> Path | None:
     """Replace the whole database. If a damaged file had to be renamed, return its new path."""
     if not where.is_rqlite:
+        raise_counters(backup.path, file_counters(_path(where)))
         return files.replace(_path(where), backup.path, progress)
+    raise_counters(backup.path, asyncio.run(with_admin_connection(where, cluster_counters)))
     asyncio.run(with_admin_connection(where, lambda database: clusters.load(database, backup.path, progress)))
     return None
 

@@ -9,6 +9,54 @@ SELECT name FROM sqlite_master WHERE type='table' AND name NOT GLOB 'sqlite_*' O
 -- A restored cluster keeps its identity, because its clients ignore nodes with another one.
 INSERT OR REPLACE INTO rqfast_database(one,id) VALUES(1,:id)
 
+-- fragment: turn_counter
+-- A restore keeps the turn of a queue, which is its last fence, under this name in sqlite_sequence. A row there needs
+-- no table, and SQLite continues from it when the table is created. So a queue that the backup lacks continues too.
+'{messages_raw}'||' turn'
+
+-- fragment: kept_turn
+ifnull((SELECT seq FROM sqlite_sequence WHERE name={turn_counter}),0)
+
+-- name: counter_of_ids
+-- parameters: margin
+-- A damaged counter must not get into the restored queue.
+SELECT '{messages_raw}' AS name,seq+:margin AS seq FROM (SELECT {last_seq} AS seq)
+WHERE typeof(seq)='integer' AND seq<{TOO_LARGE}
+
+-- name: counter_of_turns
+-- parameters: margin
+SELECT {turn_counter} AS name,turn+:margin AS seq FROM {state} WHERE typeof(turn)='integer' AND turn<{TOO_LARGE}
+
+-- name: counters_kept
+-- What an earlier restore has left for queues that do not exist yet, or that still have only their legacy tables.
+SELECT name,seq FROM sqlite_sequence
+WHERE typeof(seq)='integer' AND seq<{TOO_LARGE} AND (
+    name GLOB '*messages turn'
+    OR name GLOB '*messages' AND name NOT IN (SELECT name FROM sqlite_master WHERE sql NOT GLOB '*lock_expiry*')
+)
+
+-- name: counters_there
+SELECT 1 FROM sqlite_master WHERE name='sqlite_sequence'
+
+-- name: counters_create
+-- SQLite creates sqlite_sequence only together with such a table.
+CREATE TABLE rqfast_counters(id INTEGER PRIMARY KEY AUTOINCREMENT)
+
+-- name: counters_created
+DROP TABLE rqfast_counters
+
+-- name: counter_add
+-- parameters: name, value
+INSERT INTO sqlite_sequence(name,seq) SELECT :name,:value
+WHERE NOT EXISTS(SELECT 1 FROM sqlite_sequence WHERE name=:name)
+
+-- name: counter_raise
+-- parameters: name, value
+UPDATE sqlite_sequence SET seq=:value WHERE name=:name AND seq<:value
+
+-- name: turn_raise
+UPDATE {state} SET turn={kept_turn} WHERE turn<{kept_turn}
+
 -- name: receipt_table
 -- rqlite reports success once a load is in its log, even if it cannot apply it. So the loaded file carries a random
 -- receipt, which proves that it has arrived.
