@@ -175,6 +175,33 @@ def test_each_error_of_a_download_is_retried_or_explained(monkeypatch: pytest.Mo
         assert os.listdir() == ["backup.db"] and Path("backup.db").read_bytes() == saved
 
 
+def with_error_in_trailer(body: bytes) -> list[bytes]:
+    """Return the reply of rqlite v10.4.0 and later to a backup that fails after this body."""
+    head = b"HTTP/1.1 200 OK\r\nTrailer: X-STREAM-ERROR\r\nTransfer-Encoding: chunked\r\n\r\n"
+    chunk = b"%x\r\n%b\r\n" % (len(body), body) if body else b""
+    return [head + chunk + b"0\r\nX-Stream-Error: unexpected EOF\r\n\r\n"]
+
+
+@pytest.mark.cluster("one node")
+def test_a_download_with_its_error_in_a_trailer_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rqfast.maintenance.cluster_backup.RETRY_DELAY", 0.01)
+    with behind_proxy() as proxy:
+        # A new node sends a whole database, so this is no failed download.
+        done = backup(proxy.url)
+        assert done.status == 1 and "has no tables" in done.err
+        for number, end in enumerate((0, 5, 20, 99, 4096, -4096, -1), 1):
+            publish(proxy.url, number)
+            for failures, status in ((2, 0), (3, 3)):
+                rules = [
+                    proxy.reframe(lambda data, end=end: with_error_in_trailer(data[:end]), is_backup)
+                    for _ in range(failures)
+                ]
+                done = backup(proxy.url)
+                assert done.status == status and all(rule.hits for rule in rules), end
+                assert len(saved_events()) == number
+            assert "stopped in the middle" in done.err
+
+
 @pytest.mark.cluster("one node")
 def test_a_load_is_repeated_only_if_it_was_not_applied() -> None:
     publish("backup.db", "saved")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.backups import DAMAGE, backup, events, publish, restore
-from tests.support.cluster import Cluster
+from tests.support.cluster import Cluster, ServerError
 from tests.support.command import call
 
 ROWS = "INSERT INTO t(a) VALUES('2024-01-01 10:00:00.5'),('2025-01-01 10:00:00.5')"
@@ -39,6 +39,16 @@ def future_sql(name: str) -> str:
     return f"UPDATE sqlite_master SET sql=sql||' ! new syntax' WHERE name='{name}'"
 
 
+def is_intact(cluster: Cluster) -> bool:
+    try:
+        return cluster.query("SELECT * FROM pragma_integrity_check") == [("ok",)]
+    except ServerError as error:
+        if "not authorized" not in str(error):
+            raise
+    # From v10.11.2, rqlite refuses that query. A backup checks all that Python's SQLite understands.
+    return backup(cluster.url, "checked.db").status == 0
+
+
 @pytest.mark.cluster("one node")
 def test_a_cluster_with_newer_sql_is_saved_and_restored() -> None:
     with Cluster(1) as cluster:
@@ -52,7 +62,8 @@ def test_a_cluster_with_newer_sql_is_saved_and_restored() -> None:
                 assert f"could not check {case.split()[0]} " in " ".join(said.split()), case
             assert restore(cluster.url).ok and restore(cluster.url, "plain.db").ok and restore(cluster.url).ok
             assert cluster.query("SELECT sql FROM sqlite_master ORDER BY name") == schema
-            assert cluster.query("SELECT count(*), (SELECT * FROM pragma_integrity_check) FROM t") == [(2, "ok")]
+            assert cluster.query("SELECT count(*) FROM t") == [(2,)]
+            assert is_intact(cluster)
 
             publish("q.db", 1)
             done = restore("q.db")

@@ -10,9 +10,9 @@ import zlib
 from pathlib import Path
 from typing import BinaryIO
 
-from .file_backup import MAGIC, side_files
+from .file_backup import HEADER, MAGIC, side_files
 
-HEADER, CHUNK = 100, 1 << 20
+CHUNK = 1 << 20
 # The change counter, and its copy. SQLite trusts the number of pages in the header only if the two are equal
 # (https://www.sqlite.org/fileformat2.html#the_database_header).
 COUNTER, COUNTER_COPY = slice(24, 28), slice(92, 96)

@@ -17,7 +17,7 @@ from ..errors import ConfigError, OutcomeUnknown, RqfastError, SchemaError, Stat
 from ..sql import Statements
 from ..texts.text import describe_exception
 from .backup_check import Unchecked
-from .file_backup import MAGIC, SQL, Progress, opened
+from .file_backup import HEADER, MAGIC, SQL, Progress, opened
 from .schema_admin import AdminConnection
 
 # How long a node may be silent, in seconds. It copies or replicates the whole database before it answers.
@@ -58,7 +58,7 @@ async def download(database: AdminConnection, copy: Path, progress: Progress) ->
                     async for chunk in reply.content.iter_chunked(CHUNK):
                         file.write(chunk)
                         progress("Downloading", file.tell(), reply.content_length)
-                if not _ends_with_error(copy):
+                if not _is_cut_off(copy):
                     return
                 problem = "it stopped in the middle; see the log of the leader"
         except _NETWORK_ERRORS as error:
@@ -66,18 +66,22 @@ async def download(database: AdminConnection, copy: Path, progress: Progress) ->
     raise Unavailable(f"{node} sent no backup ({problem}); nothing was changed, try again")
 
 
-def _ends_with_error(copy: Path) -> bool:
-    """Return whether rqlite failed after status 200. It then appends a line of text, and ends the reply normally.
+def _is_cut_off(copy: Path) -> bool:
+    """Return whether rqlite failed after status 200. It ends such a reply normally.
 
-    The text cannot be shown, because nothing separates it from the messages before it.
+    From v10.4.0 its error is in a trailer, which aiohttp does not expose. Before, it appends a line of text. That text
+    cannot be shown, because nothing separates it from the messages before it.
     """
     with copy.open("rb") as file:
-        header, size = file.read(100), file.seek(0, os.SEEK_END)
+        header, size = file.read(HEADER), file.seek(0, os.SEEK_END)
         file.seek(max(0, size - 4))
         ends_with_line = re.fullmatch(rb"[ -~]{3}\n", file.read()) is not None
+    if not MAGIC.startswith(header[: len(MAGIC)]):
+        return False
     # The header has the size of a page, where 1 means 65,536, and the number of pages.
     page_size, pages = int.from_bytes(header[16:18]), int.from_bytes(header[28:32])
-    return header.startswith(MAGIC) and ends_with_line and size != (65_536 if page_size == 1 else page_size) * pages
+    whole = (65_536 if page_size == 1 else page_size) * pages
+    return size < max(HEADER, whole) or (ends_with_line and size != whole)
 
 
 async def parse(database: AdminConnection, name: str, objects: list[Unchecked]) -> None:
