@@ -71,6 +71,7 @@ class Database:
         self._connections.append(db)
         db.text_factory = text
         db.setlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER, MAX_PARAMETERS)
+        db.execute("PRAGMA fullfsync=ON")
         db.execute("PRAGMA journal_mode=WAL").fetchone()
         db.execute(f"PRAGMA synchronous={synchronous}")
         self._clock.install(db)

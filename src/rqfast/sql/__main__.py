@@ -31,7 +31,7 @@ def _rendered(statements: Statements) -> list[tuple[Block, str]]:
         "compat.sql": statements.compat,
         "opening.sql": statements.opening,
         "verify.sql": statements.verify,
-        "backup.sql": FILES.templates("backup.sql"),
+        "backup.sql": statements.backup,
     }
     return [
         (block, for_prefix(numbered(texts[name], len(PREFIX)), f'["{PREFIX}"]') if source == "queue/" else texts[name])

@@ -845,7 +845,7 @@ FROM (SELECT group_id, row_number() OVER (ORDER BY last_claimed_at, group_id) AS
 WHERE ordered.group_id={groups}.group_id
 
 -- name: state_row
-INSERT INTO {state}(id,t,turn) SELECT 1,0,2+count(*) FROM {groups}
+INSERT INTO {state}(id,t,turn) SELECT 1,0,2+count(*)+{kept_turn} FROM {groups}
 
 -- name: old_ready
 UPDATE {groups} SET ready_at={ready_at}

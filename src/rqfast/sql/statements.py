@@ -71,6 +71,11 @@ class Statements:
         """The statements about the disk space of a SQLite file."""
         return self._render("space.sql")
 
+    @cached_property
+    def backup(self) -> dict[str, str]:
+        """The statements of `rqfast backup` and `rqfast restore`."""
+        return self._render("backup.sql")
+
     def look(self, options: ClaimOptions) -> tuple[str, str, list[object]]:
         """Return the query that finds work for a claim: name, text, parameters after the time."""
         min_priority, only = options.min_priority, options.groups

@@ -17,6 +17,7 @@ from typing import IO, Any, Self
 import orjson
 
 from ...errors import ConfigError
+from ...maintenance.disk_sync import sync_to_disk
 from ...texts.text import count
 from ..common.console import print_error
 from ..common.text import quote
@@ -323,7 +324,7 @@ def _replace(path: Path, data: bytes) -> None:
         with new.open("wb") as file:
             file.write(data)
             file.flush()
-            os.fsync(file.fileno())
+            sync_to_disk(file.fileno())
         os.replace(new, path)
     except OSError:
         with suppress(OSError):
@@ -338,6 +339,6 @@ def _sync_folder(folder: Path) -> None:
         return
     descriptor = os.open(folder, os.O_RDONLY)
     try:
-        os.fsync(descriptor)
+        sync_to_disk(descriptor)
     finally:
         os.close(descriptor)

@@ -10,6 +10,7 @@ from typing import Self
 import orjson
 
 from ...errors import ConfigError
+from ...maintenance.disk_sync import sync_to_disk
 from .file_errors import trying_to
 from .reading.records import Record
 
@@ -85,7 +86,7 @@ class Rejects:
             while written < len(data):
                 written += os.write(descriptor, data[written:])
             if self._is_file:
-                os.fsync(descriptor)
+                sync_to_disk(descriptor)
         except OSError:
             # Half an entry is not JSON, and the next run would trust a whole one that has not reached the disk.
             with suppress(OSError):
