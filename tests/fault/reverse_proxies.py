@@ -121,7 +121,7 @@ class PipelineProxy(Proxy):
         self.pipelined = 0
 
     async def _connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        server = _Upstream(self.upstream)
+        server = _Upstream(self)
         last: asyncio.Task[None] | None = None
         self._busy[writer] = True
         try:

@@ -349,6 +349,16 @@ class Proxy:
         """Run `step` on the proxy's loop, without waiting."""
         self._loop.call_soon_threadsafe(step)
 
+    # -- for subclasses that imitate another server ----------------------------------------------------
+
+    def adapt_request(self, exchange: Exchange) -> bytes:
+        """Return the body that the server gets."""
+        return exchange.body
+
+    def adapt_reply(self, exchange: Exchange, body: bytes) -> bytes:
+        """Return the body that counts as the server's reply."""
+        return body
+
     # -- on the loop -----------------------------------------------------------------------------------
 
     def _run(self) -> None:
@@ -396,7 +406,7 @@ class Proxy:
         if self._server is None:  # stopped while this connection arrived
             writer.transport.abort()
             return
-        server = _Upstream(self.upstream)
+        server = _Upstream(self)
         self._busy[writer] = False
         try:
             while (head := await _read_head(reader)) is not None:
@@ -505,7 +515,7 @@ class Proxy:
         """Send the held requests to the server, see `Rule.deliver`."""
         held = [exchange for exchange in rule.hits if not exchange.delivered]
         for exchange in held:
-            server = _Upstream(self.upstream)
+            server = _Upstream(self)
             await server.deliver(exchange)
             server.close()
         return held
@@ -514,9 +524,9 @@ class Proxy:
 class ProxiedCluster:
     """A proxy in front of every node of a cluster. Addresses in the nodes' replies point to the proxies."""
 
-    def __init__(self, cluster: Cluster, *, remember: int = 20_000) -> None:
+    def __init__(self, cluster: Cluster, *, remember: int = 20_000, kind: type[Proxy] = Proxy) -> None:
         self.cluster = cluster
-        self.proxies = [Proxy("127.0.0.1", node.http_port, remember=remember) for node in cluster.nodes]
+        self.proxies = [kind("127.0.0.1", node.http_port, remember=remember) for node in cluster.nodes]
         addresses = {
             f"127.0.0.1:{node.http_port}": f"127.0.0.1:{proxy.port}"
             for node, proxy in zip(cluster.nodes, self.proxies, strict=True)
@@ -592,8 +602,9 @@ class _Reply:
 class _Upstream:
     """The keep-alive connection to the server for one client connection."""
 
-    def __init__(self, address: tuple[str, int]) -> None:
-        self.address = address
+    def __init__(self, proxy: Proxy) -> None:
+        self._proxy = proxy
+        self.address = proxy.upstream
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
     async def deliver(self, exchange: Exchange) -> _Reply:
@@ -604,8 +615,9 @@ class _Upstream:
         framing = ("content-length", "transfer-encoding")
         lines = [f"{exchange.method} {exchange.path} HTTP/1.1"]
         lines += [f"{name}: {value}" for name, value in exchange.headers if name.lower() not in framing]
-        lines.append(f"Content-Length: {len(exchange.body)}")
-        writer.write("\r\n".join(lines).encode() + b"\r\n\r\n" + exchange.body)
+        sent = self._proxy.adapt_request(exchange)
+        lines.append(f"Content-Length: {len(sent)}")
+        writer.write("\r\n".join(lines).encode() + b"\r\n\r\n" + sent)
         await writer.drain()
         exchange.delivered = True
         while True:
@@ -617,7 +629,8 @@ class _Upstream:
                 break
         bodiless = exchange.method == "HEAD" or code in ("204", "304")
         body = b"" if bodiless else await _read_body(reader, head[1], to_end=True)
-        exchange.status, exchange.reply = int(code), body
+        exchange.status = int(code)
+        exchange.reply = body = self._proxy.adapt_reply(exchange, body)
         return _Reply(int(code), reason.strip(), head[1], body)
 
     def close(self) -> None:

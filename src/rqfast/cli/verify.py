@@ -80,6 +80,8 @@ def _show(report: Report) -> None:
         print_text(ADVICE)
     for unchecked in report.untold:
         print_text(f"Not checked: {unchecked}")
+    for skipped in report.skipped:
+        print_text(f"Skipped: {skipped}.")
     for warning in report.warnings:
         print_text(f"Warning: {warning}.")
     print_text(conclusion(report))

@@ -91,6 +91,7 @@ class Report:
         tables: The compared tables.
         untold: What could not be checked, and why.
         warnings: What makes the database slow, and the remedy. It does not change the exit code.
+        skipped: The checks that a node does not allow. They do not change the exit code.
     """
 
     queues: list[str] = field(default_factory=list)
@@ -102,6 +103,7 @@ class Report:
     tables: list[TableState] = field(default_factory=list)
     untold: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list, kw_only=True)
+    skipped: list[str] = field(default_factory=list, kw_only=True)
 
     @property
     def status(self) -> int:

@@ -32,6 +32,11 @@ PAGE_ROWS, PAGE_CHARACTERS = 1000, 4 << 20
 
 # These errors say nothing about the content of a file.
 _NO_ACCESS = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_BUSY)
+# A node reports only the text of an error. These parts of it show damage.
+_DAMAGE = ("malformed", "corrupt", "not a database", "disk I/O error", "unsupported file format")
+# Readers may not check the file since rqlite v10.11.2 (db/pragma.go, `readerPragmas`). The writer may, but the check
+# would hold up all writes, and a node exits if a write meets damage.
+_REFUSED = "not authorized"
 
 # Where the first page starts, by the header `key` of its statement.
 _FIRST_KEYS = {"number": -(1 << 63), "text": ""}
@@ -188,18 +193,20 @@ class _Comparison:
                 break
             before = progress_markers(report.nodes)
             try:
-                tables, findings = await self._compare()
+                tables, files = await self._compare(), await self._check_files()
             except NodeLost:
                 continue
             await self._nodes.refresh()
             if progress_markers(report.nodes) == before:
                 report.tables, report.index = tables, before[0][0]
-                report.findings += findings
+                report.findings += files.findings
+                report.untold += files.untold
+                report.skipped += files.skipped
                 break
         report.untold += [f"node {state.node}: {state.error}" for state in report.nodes if state.error]
         report.untold += [f"table {table.table}: {table.unread}" for table in report.tables if table.unread]
 
-    async def _compare(self) -> tuple[list[TableState], list[Finding]]:
+    async def _compare(self) -> list[TableState]:
         tables: list[TableState] = []
         shared = Statements(None)
         for page, table in _SHARED_PAGES.items():
@@ -211,12 +218,23 @@ class _Comparison:
             pages = {f"page_{one.name}": statements.names[one.name] for one in required(version) if one.kind == "table"}
             for page, title in (pages | _OTHER_PAGES).items():
                 tables.append(await self._table(TableState(queue, title), statements, page))
-        findings: list[Finding] = []
+        return tables
+
+    async def _check_files(self) -> Report:
+        """Check the file of each node for damage."""
+        result = Report()
         for node in self._nodes.readable:
-            read = await self._nodes.read(node, [shared.verify["integrity"]])
-            rows = [[read]] if isinstance(read, str) else read[1]
-            findings += _integrity_findings(rows, f"the database of node {node}")
-        return tables, findings
+            read = await self._nodes.read(node, [Statements(None).verify["integrity"]])
+            where = f"the database of node {node}"
+            if not isinstance(read, str):
+                result.findings += _integrity_findings(read[1], where)
+            elif read == _REFUSED:
+                result.skipped.append(f"SQLite's integrity check on node {node}, because its rqlite does not allow it")
+            elif any(sign in read for sign in _DAMAGE):
+                result.findings += _integrity_findings([[read]], where)
+            else:
+                result.untold.append(f"the integrity of {where}: {read}")
+        return result
 
     async def _table(self, state: TableState, statements: Statements, name: str) -> TableState:
         """Read a table from all nodes page by page, and compare the pages."""
