@@ -15,7 +15,7 @@ import typer
 
 from .. import __version__
 from .commands import NAMES, CommandGroup
-from .common.console import print_error, printable
+from .common.console import print_error, printable, without_passwords
 from .common.direction import for_people
 from .common.encoding import use_utf8
 from .common.exit_codes import INTERRUPTED, OK, PIPE_CLOSED, USAGE, InvalidUsage, code_of, epilog
@@ -153,7 +153,8 @@ def _usage_error(error: Any) -> int:
 
 def _print_traceback(error: BaseException) -> None:
     if "--debug" in sys.argv:  # It may be before or after the command.
-        for_people(sys.stderr).write(printable("".join(traceback.format_exception(error)).expandtabs()))
+        text = without_passwords("".join(traceback.format_exception(error)))
+        for_people(sys.stderr).write(printable(text.expandtabs()))
 
 
 def _report_error(error: Exception) -> int:

@@ -1,9 +1,19 @@
-"""Hide passwords where a tool shows the local variables of a traceback, as error trackers do."""
+"""Hide passwords in errors that repeat an argument, and in local variables, which error trackers show."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterable
 from typing import Any
+
+# The places of a password in an argument. The first group is the text before it, and the second is the password.
+_PASSWORDS = (
+    # A URL with or without its scheme, but not a path that begins with a drive.
+    r"(?![A-Za-z]:\\)((?:.*?(?:https?|rqlites?|sqlite)://)?+[^:]*:)(.+@)",
+    # A URL that lacks the @. A number after the colon is its port.
+    r"((?>.*?://)[^:/\[]*:)(?!\d+(?:$|[/,]))(.+)",
+    r"(.*?password=)(.+)",
+)
 
 
 class RedactedStr(str):
@@ -38,6 +48,29 @@ def hidden_auth(auth: Any) -> Any:
     if isinstance(auth, tuple) and len(auth) == 2 and all(isinstance(part, str) for part in auth):
         return tuple(redact_url(part) for part in auth)
     return RedactedStr()
+
+
+def hide_passwords(text: str, arguments: Iterable[str]) -> str:
+    """Replace the passwords of these arguments wherever the text repeats them, also quoted, escaped or cut short.
+
+    A password is recognized by the text around it. Replacing it everywhere would give away one that is a common word.
+    """
+    for argument in arguments:
+        found = next(filter(None, (re.match(pattern, argument, re.DOTALL) for pattern in _PASSWORDS)), None)
+        if found is None:
+            continue
+        before, password = found.groups()
+        # Quoting changes only other characters than letters and digits.
+        user = re.split(r"\W", before[:-1])[-1] + before[-1]
+        start = re.split(r"\W", password[:4])[0] or r"\W"
+        if password.endswith("@"):
+            text = re.sub(rf"(?s)(?<={user})(?={start})((.*?@){{{password.count('@')}}}|\S+)", "***@", text)
+            # An error about MODULE:NAME shows only the part after the colon.
+            text = re.sub(rf"(?<![\w:]){re.escape(password)}", "***@", text)
+        else:
+            forms = "|".join(map(re.escape, (password, repr(password)[1:-1])))
+            text = re.sub(rf"(?<={user})(?={start})({forms}|.+)", "***", text)
+    return text
 
 
 def repr_of(transport: object, describe: Callable[[], str]) -> str:

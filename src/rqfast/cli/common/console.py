@@ -6,6 +6,7 @@ Names and payloads come from other people. Their control characters are escaped,
 from __future__ import annotations
 
 import json
+import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -18,6 +19,7 @@ from rich.text import Text
 
 from ..._core import dump_json
 from ...arguments.database_url import RQLITE_SCHEMES
+from ...texts.redaction import hide_passwords
 from ...texts.text import escape_control_characters
 from .direction import for_people, has_right_to_left
 from .options import DefaultLimit
@@ -66,8 +68,15 @@ def print_text(text: str, console: Console | None = None) -> None:
 
 
 def print_error(text: str, command: str = "rqfast") -> None:
-    """Write one line to stderr."""
-    for_people(sys.stderr).write(escape_control_characters(" ".join(f"{command}: {text}".split())) + "\n")
+    """Write one line to stderr, without passwords."""
+    line = " ".join(f"{command}: {without_passwords(text)}".split())
+    for_people(sys.stderr).write(escape_control_characters(line) + "\n")
+
+
+def without_passwords(text: str) -> str:
+    """Hide the passwords of the command's arguments and variables. An error may repeat a URL that is out of place."""
+    variables = [value for name, value in os.environ.items() if name.startswith("RQFAST_")]
+    return hide_passwords(text, [*sys.argv[1:], *variables])
 
 
 def printable(text: str) -> str:
