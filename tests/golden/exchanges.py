@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
@@ -65,6 +66,11 @@ def exchanges(version: str) -> dict[str, Exchange]:
 def replay(version: str, ask: Callable[[Exchange], Reply]) -> dict[str, Reply]:
     """Repeat all exchanges in order and return the replies by name."""
     return {name: ask(exchange) for name, exchange in exchanges(version).items()}
+
+
+def without_costs(name: str, reply: Reply) -> Reply:
+    """Reset the column of a query plan that is internal to SQLite, and differs between its releases."""
+    return reply._replace(body=re.sub(r'(\[\d+,\d+),\d+(,")', r"\1,0\2", reply.body)) if name == "explain" else reply
 
 
 def fields(name: str, reply: Reply) -> tuple[int, str | None, object]:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 import pytest
 
-from tests.golden.exchanges import IMITATED, UNSUPPORTED, exchanges, fields, replay
+from tests.golden.exchanges import IMITATED, UNSUPPORTED, exchanges, fields, replay, without_costs
 from tests.support.devserver import DevServer, Reply, ask
 
 
@@ -20,11 +19,7 @@ def replies() -> Iterator[dict[str, Reply]]:
 @pytest.mark.parametrize("name", [name for name in exchanges(IMITATED) if name not in UNSUPPORTED])
 def test_it_answers_as_the_server_does(replies: dict[str, Reply], name: str) -> None:
     got, expected = replies[name], exchanges(IMITATED)[name].reply
-    if name == "explain":  # one column is internal to SQLite and differs between releases
-        pattern = r"(\[\d+,\d+),\d+(,\")"
-        got = got._replace(body=re.sub(pattern, r"\1,0\2", got.body))
-        expected = expected._replace(body=re.sub(pattern, r"\1,0\2", expected.body))
-    assert fields(name, got) == fields(name, expected)
+    assert fields(name, without_costs(name, got)) == fields(name, without_costs(name, expected))
 
 
 @pytest.mark.parametrize("name", sorted(UNSUPPORTED))
