@@ -12,6 +12,7 @@ import rqfast
 from tests.docs.pages import blocks
 from tests.support.cluster import Cluster, wait_until
 from tests.support.command import call
+from tests.support.large_events import incompressible
 
 pytest.importorskip("typer")
 
@@ -45,15 +46,17 @@ def test_a_short_log_and_vacuum_keep_the_nodes_equal() -> None:
         cluster.wait_applied()
         assert "database vacuumed" in cluster.leader().log.read_text()
         assert cluster.query(ROWIDS) == groups
-        assert call("verify", cluster.url).ok
+        # Since rqlite v10.11.0, each VACUUM is an entry of the log, and makes the comparison start again.
+        assert call("verify", cluster.url, "--wait", "60").ok
 
 
 def bloat(cluster):
     """Leave the log of each node with many free pages, as an import with 0.4.0 does."""
     with rqfast.connect(cluster.url, timeout=60, trim_log=False) as queue:
         queue.publish_many((f"customer-{number % 7}", number) for number in range(100))
-        for _ in range(27):
-            queue.publish_many(("import", "x" * 100_000) for _ in range(100))
+        event = incompressible(100_000)
+        for _ in range(28):
+            queue.publish_many(("import", event) for _ in range(100))
             queue.purge("import")
         cluster.wait_applied()
         assert verify(cluster)["warnings"] == []

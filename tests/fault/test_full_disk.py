@@ -25,14 +25,21 @@ def disk_of(node: Node) -> Path:
     return node.folder / "data"
 
 
-@pytest.mark.parametrize("room", [300_000, 1_500_000], ids=["little room", "some room"])
-def test_a_node_without_room(room: int) -> None:
-    """Repeat refused or unknown publishes by `dedup_id`. Each leaves one message."""
+@pytest.mark.parametrize(
+    ("room", "exits"),
+    [(300_000, False), (1_500_000, False), (1_500_000, True)],
+    ids=["little room", "some room", "the node exits"],
+)
+def test_a_node_without_room(room: int, exits: bool) -> None:
+    """Repeat refused or unknown publishes by `dedup_id`. Each leaves one message.
+
+    Since rqlite v10.4.0, a node exits if its database has no room. `exits` imitates that on any version.
+    """
     node = Node()
     try:
         with small_disk(disk_of(node), "24m"):
             node.start()
-            _without_room(node, room)
+            _without_room(node, room, exits)
             node.kill()
     finally:
         node.close()
@@ -69,7 +76,7 @@ def _goes_to_the_log(node: Node, disk: Path) -> None:
         assert [row.seq for row in view.peek("g", 1000)] == [*seqs, seq]
 
 
-def _without_room(node: Node, room: int) -> None:
+def _without_room(node: Node, room: int, exits: bool) -> None:
     with rqfast.connect(node.url, timeout=1.0) as view:
         view.publish_many([("lease", 0), ("lease", 1)])
         lease = view.claim("w", 600)
@@ -83,17 +90,24 @@ def _without_room(node: Node, room: int) -> None:
                 told[name] = error
             return isinstance(told[name], int)
 
+        def has_recovered() -> bool:
+            if not node.running:
+                node.restart()
+            return publish("room")
+
         with filled(disk_of(node), leave=room):
             for number in range(500):
                 if not publish(f"m{number}") and not publish(f"again{number}"):
                     break
             else:
                 raise AssertionError("500 publishes filled nothing")
+            if exits:
+                node.kill()
             with pytest.raises((Unavailable, OutcomeUnknown)):
                 view.publish_many([("many", [n, ROW]) for n in range(40)], atomic=True)
             with pytest.raises((Unavailable, OutcomeUnknown)) as refused:
                 view.ack(lease, publish=[("acked", ROW)])
-        wait_until("the node to lead again", lambda: publish("room"), 30)
+        wait_until("the node to lead again", has_recovered, 60)
         seqs = {name: view.publish("again", [name, ROW], dedup_id=name) for name in told}
         assert {name: said for name, said in told.items() if isinstance(said, int)}.items() <= seqs.items()
         try:

@@ -15,6 +15,8 @@ import rqfast
 from tests.support.cluster import Cluster, wait_until
 from tests.support.command import call
 from tests.support.hub import HubInThread
+from tests.support.large_events import incompressible
+from tests.support.newer_rqlite import NewerRqlite
 from tests.support.proxy import Proxy, contains
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -22,7 +24,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 MB = 1_000_000
 # A log is cut at 130 MB.
 LARGE = 170
-EVENT = "x" * 100_000
+EVENT = incompressible(100_000)
 # The nodes take no snapshots of their own, which would make the counts depend on the time.
 FLAGS = ["-raft-snap-int", "1h"]
 
@@ -31,10 +33,10 @@ def connect(url, **options):
     return rqfast.connect(url, timeout=60, **options)
 
 
-def send(queue, megabytes):
+def send(queue, megabytes, event=EVENT):
     """Fill the log, and keep the database small."""
     for _ in range(megabytes // 10):
-        assert len(queue.publish_many(("g", EVENT) for _ in range(100))) == 100
+        assert len(queue.publish_many(("g", event) for _ in range(100))) == 100
         queue.purge(everything=True)
 
 
@@ -134,6 +136,14 @@ def test_a_single_node_may_advertise_another_database(node, proxy):
         assert other.seen(is_cut) == []
 
 
+def test_a_compressed_log_is_cut_by_its_real_size(node):
+    with NewerRqlite("127.0.0.1", node.http_port, remember=20) as proxy, connect(proxy.url, discover=False) as queue:
+        send(queue, LARGE, "x" * 100_000)
+        assert used(node) < 30 and snapshots(node) == 0
+        send(queue, LARGE)
+        wait_for_cut(node)
+
+
 def test_short_programs_cut_the_log_together(node):
     """None of them sends as much as a look at the log needs."""
     for _ in range(LARGE // 3):
@@ -157,7 +167,7 @@ def test_many_programs_at_once_cause_one_cut(node):
 
 def test_a_huge_log_is_cut_only_if_it_still_grows(single, node):
     with connect(node.url, trim_log=False) as queue:
-        send(queue, 310)
+        send(queue, 320)
     # A backup of a node with a larger log has such a row.
     single.execute("INSERT INTO rqfast_lane(lane,n,at,base) SELECT 'trim-log',0,t,2e9 FROM rqfast_state")
     for _ in range(2):
@@ -230,8 +240,9 @@ def test_a_hub_cuts_the_log_unless_a_client_objects(node, trim_log):
     connect(node.url).close()
     with HubInThread(node.url) as hub, connect(node.url, hub=hub.address, trim_log=trim_log) as queue:
         # A hub takes no larger ones.
+        event = incompressible(60_000)
         for _ in range(16 * LARGE):
-            queue.publish("g", EVENT[:60_000])
+            queue.publish("g", event)
         assert hub.hub.status()["requests"] > 15 * LARGE
     if trim_log:
         wait_for_cut(node)

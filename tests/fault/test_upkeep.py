@@ -66,11 +66,21 @@ def test_a_snapshot_under_load_with_a_long_read_open(
 # -- PRAGMA optimize ---------------------------------------------------------------------------------------------
 
 
+# A node updates the statistics with its next snapshot. Since rqlite v10.10.2, it does so at once, through the log.
+NOTING = ["-auto-optimize-int", "100ms"]
+
+
 @pytest.fixture
 def noting() -> Iterator[tuple[Cluster, FaultyQueue]]:
-    """A node that updates planner statistics with each snapshot, and a queue on it."""
-    with Cluster(1, args=["-auto-optimize-int", "1ms"]) as cluster, faulty_queue("one node", "async", cluster) as q:
+    """A node that often updates planner statistics, and a queue on it."""
+    with Cluster(1, args=NOTING) as cluster, faulty_queue("one node", "async", cluster) as q:
         yield cluster, q
+
+
+def restart_with(node: Node, args: list[str]) -> None:
+    node.terminate()
+    node.args = args
+    node.restart()
 
 
 def test_notes_of_a_nearly_empty_queue_then_load(
@@ -86,17 +96,25 @@ def test_notes_of_a_nearly_empty_queue_then_load(
     def noted() -> bool:
         old.publish("few0", 1, delay=3600)
         snapshot(node)
+        return has_notes()
+
+    def has_notes() -> bool:
         [[there]] = q.sql("SELECT count(*) FROM sqlite_master WHERE name='sqlite_stat1'")
         return bool(there and q.sql("SELECT 1 FROM sqlite_stat1 WHERE tbl=?", q.table("messages").strip('"')))
 
     wait_until("notes of the queue's tables", noted, every=0.2)
+    # The statistics must stay outdated while the queue grows, and stay away after they were dropped.
+    restart_with(node, [])
     old.publish_many((f"many{n % 2000}", n) for n in range(20_000))
+    assert has_notes()
     steps = {"noted": steps_of_claims(q, old, tmp_path / "noted.db")}
     # Opening drops the stats.
     steps["not noted"] = steps_of_claims(q, q.open(), tmp_path / "not-noted.db")
+    assert not has_notes()
     assert steps["noted"] < 2 * steps["not noted"], steps
     old.purge(everything=True)
     assert old.stats().messages == 0
+    restart_with(node, NOTING)
     crew.start(q.open)
     wait_until("notes of the queue's tables", noted, every=0.2)
     crew.wait_done(100)

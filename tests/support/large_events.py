@@ -20,6 +20,16 @@ def order(number: int, lines: int = 60) -> dict[str, Any]:
     return {"number": number, "big": 1 << 70, "lines": items}
 
 
+def incompressible(size: int) -> str:
+    """Return a text of about this many bytes. Since v10.5.3, rqlite compresses its log, but saves only 4% of these."""
+    dice = random.Random(size)
+    # Together, these letters of one, two and three bytes use most values of a byte equally often.
+    ranges = dice.choices(
+        [range(0x28, 0x5C), range(0x5D, 0x7F), range(0xA0, 0x800), range(0x800, 0xD800)], [26, 17, 14, 8], k=size
+    )
+    return "".join(chr(dice.choice(one)) for one in ranges).encode()[:size].decode(errors="ignore")
+
+
 def packed(data: bytes, size: int | None = None) -> str:
     """Return the stored form of these bytes, which states this size."""
     frame = pytest.importorskip(ZSTD).compress(data)

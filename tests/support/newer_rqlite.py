@@ -24,7 +24,7 @@ class NewerRqlite(Proxy):
                 # Spaces make the older node compress the request too.
                 at = text_position(statement)
                 statement[at] = statement[at].rjust(COMPRESSED)
-                return json.dumps(statements).encode()
+                return json.dumps(statements, ensure_ascii=False).encode()
         return exchange.body
 
     def adapt_reply(self, exchange, body):

@@ -12,6 +12,7 @@ from typing import Any
 
 MB = 1_000_000
 # A log is cut when it is larger than this. It then keeps about KEEP bytes, for a follower that is a moment behind.
+# Since v10.5.3, rqlite compresses large requests. KEEP counts the bytes as they were sent, so the log then keeps less.
 MAX_LOG, KEEP = 130 * MB, 30 * MB
 # A node's own limit keeps a log of such small requests small. So only the bytes beyond these count as traffic.
 SMALL_REQUEST = 6000
@@ -142,7 +143,7 @@ def entries_to_keep(first: NodeLog, logs: Sequence[NodeLog], request_size: int) 
     Args:
         first: the report that showed a large log, a moment before `logs`.
         logs: a report of each node that has answered.
-        request_size: the usual bytes of a large entry.
+        request_size: the usual bytes of a large request, before a node compresses it.
     """
     leader = next((log for log in logs if log.leads), None)
     if leader is None or {log.node for log in logs} != leader.members or any(log.is_busy for log in logs):
