@@ -176,7 +176,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        rqlite: ["8.43.4", "10.2.7", "10.5.2"]
+        rqlite: ["8.43.4", "10.2.7", "10.5.2", "10.11.2"]
     env:
       RQFAST_RQLITED: /tmp/rqlite/rqlited
     steps:
@@ -212,6 +212,11 @@ jobs:
     needs: sdist
     runs-on: ubuntu-latest
     timeout-minutes: 20
+    strategy:
+      fail-fast: false
+      matrix:
+        # Since v10.4.0, a node exits if its database has no room.
+        rqlite: ["10.2.7", "10.11.2"]
     env:
       RQFAST_RQLITED: /tmp/rqlite/rqlited
     steps:
@@ -224,7 +229,7 @@ jobs:
           path: dist
       - name: Take rqlited out of its image
         env:
-          IMAGE: rqlite/rqlite:10.2.7
+          IMAGE: rqlite/rqlite:${{ matrix.rqlite }}
         run: |
           sudo apt-get update -q
           sudo apt-get install -qy musl

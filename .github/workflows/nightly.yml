@@ -30,7 +30,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        rqlite: ["8.43.4", "10.2.7"]
+        rqlite: ["8.43.4", "10.2.7", "10.11.2"]
     env:
       RQFAST_ALL_TESTS: "1"
       RQFAST_RQLITED: /tmp/rqlite/rqlited
@@ -57,9 +57,9 @@ jobs:
           docker rm "$container"
           "$RQFAST_RQLITED" -version
       - name: Take the rqlited that the test of a rolling upgrade moves to
-        if: matrix.rqlite == '8.43.4'
+        if: matrix.rqlite != '10.11.2'
         run: |
-          container=$(docker create rqlite/rqlite:10.2.7)
+          container=$(docker create rqlite/rqlite:10.11.2)
           sudo docker cp "$container:/bin/rqlited" /usr/local/bin/rqlited-next
           docker rm "$container"
       - run: python -m pip install "setuptools>=80" "Cython>=3.3,<4" ".[cli,test,harel]"
