@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import sys
+from argparse import ArgumentError
 
 from django.core.management.base import BaseCommand, CommandParser
 
 from .....cli import main
+from .....texts.redaction import hide_passwords
 
 
 class Command(BaseCommand):
@@ -22,7 +24,11 @@ class Command(BaseCommand):
         """Pass unknown options on. Django calls this."""
         parser = self.create_parser(argv[0], argv[1])
         parser.called_from_command_line = True  # Otherwise a usage error is a traceback.
-        options, others = parser.parse_known_args(argv[2:])
+        parser.exit_on_error = False
+        try:
+            options, others = parser.parse_known_args(argv[2:])
+        except ArgumentError as error:
+            parser.error(hide_passwords(str(error), argv))
         backend, *more = set(options.backend or ["default"])
         if more:
             parser.error(f"--backend takes one value, got {len(more) + 1} different ones; start a worker for each")
