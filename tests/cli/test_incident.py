@@ -121,17 +121,34 @@ def test_an_export_and_the_json_of_a_message_have_every_field(place, queue, tmp_
     check_fields([copy], {copy.seq: kept})
 
 
-def test_an_export_warns_about_finished_steps(place, queue):
-    queue.move_to_dead_letters(queue.publish("a", 1))
-    assert call("dead", "list", "--export", *place.options).ok.err == ""
+def test_an_export_refuses_finished_steps_before_it_writes_anything(place, queue):
+    dead_letter(queue, map(str, range(1001)))  # This is more than one page.
     seq = queue.publish("b", 2)
     lease = queue.claim()
     queue.save_step(lease, "charge", "ch_1")
-    queue.nack(lease)
-    queue.move_to_dead_letters(seq)
+    queue.dead_letter(lease, "no address")
     ran = call("dead", "list", "--export", *place.options)
-    assert ran.status == 0 and [line["event"] for line in ran.json] == [1, 2]
-    assert f"steps of 1 dead letter, first the id {seq}" in ran.err and "rqfast dead redrive" in ran.err
+    assert (ran.status, ran.out) == (1, "")
+    assert f"dead letter {seq} has finished steps" in ran.err and f"rqfast dead redrive {seq}" in ran.err
+    assert len(call("dead", "list", "--export", "--limit", "1001", *place.options).ok.json) == 1001
+    [saved] = call("dead", "list", "--json", "--payload", "--group", "b", *place.options).ok.json
+    assert saved["steps"]["charge"]["result"] == "ch_1"
+
+
+@pytest.mark.parametrize("command", ["dead list", "dead show 1", "find k", "find --id 3", "peek g", "history"])
+def test_the_values_of_headers_need_the_option_payload(place, queue, command):
+    queue.keep_history(3600)
+    headers = {"authorization": "Bearer s3cret"}
+    queue.publish_many([rqfast.Message("g", n, headers=headers, key="k") for n in range(3)])
+    queue.dead_letter(queue.claim(), "failed")
+    queue.ack(queue.claim())
+    arguments = (*command.split(), *place.options)
+    text, hidden = call(*arguments).ok, call(*arguments, "--json").ok
+    assert "s3cret" not in text.out + text.err + hidden.out + hidden.err
+    assert hidden.json and all(one["header_names"] == ["authorization"] for one in hidden.json)
+    assert [one["headers"] for one in call(*arguments, "--json", "--payload").ok.json] == [headers] * len(hidden.json)
+    if command == "dead show 1":
+        assert "authorization" in text.out and "authorization: Bearer s3cret" in call(*arguments, "--payload").ok.out
 
 
 def test_find_begins_with_the_message_that_waits(place, queue):

@@ -105,7 +105,7 @@ def test_peek_shows_payloads_only_when_asked(filled: Place) -> None:
     shown = call("peek", RED, *filled.options, "--payload").ok
     assert shown.lines[1].endswith('{"text":"\\x9b1m[bold]\\n"}')
     first, second = call("peek", RED, *filled.options, "--json").ok.json
-    assert (first["headers"], first["bytes"], second["rank"]) == ({"trace": "7"}, 23, 3)
+    assert (first["header_names"], first["bytes"], second["rank"]) == (["trace"], 23, 3)
     assert "raw" not in first
     machine = call("peek", RED, *filled.options, "--json", "--payload", "--limit", "1").ok
     assert "\x9b" not in machine.out and machine.json[0]["raw"] == '{"text":"\u009b1m[bold]\\n"}'

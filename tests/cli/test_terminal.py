@@ -67,7 +67,7 @@ def test_top_shows_the_queue_and_obeys_its_keys(place: Place, folder: Path) -> N
 @pytest.mark.slow
 def test_enter_shows_the_first_message_of_a_group_or_the_dead_letters(place: Place, folder: Path) -> None:
     with place.open() as transport:
-        transport.publish_many(("a", f"payload {n}") for n in range(3))
+        transport.publish_many(rqfast.Message("a", f"payload {n}", headers={"token": "s3cret"}) for n in range(3))
         for _ in range(2):
             transport.dead_letter_many(transport.claim_many(), "broken")
     worker = rqfast.Worker(place.url, queue=place.name)
@@ -84,7 +84,7 @@ def test_enter_shows_the_first_message_of_a_group_or_the_dead_letters(place: Pla
         assert dead.count("broken") == 2
         terminal.wait_for("groups by age", since=terminal.press("\x1b"))
         shown = terminal.wait_for("payload 2", since=terminal.press("\x1b[B\r"))
-        assert "ValueError: no stock" in shown
+        assert "ValueError: no stock" in shown and "token" in shown and "s3cret" not in shown
         terminal.press("q")
         assert terminal.ended() == 0
 

@@ -37,18 +37,19 @@ def print_messages(
 
 
 def fields(message: StoredMessage[Any], payload: bool) -> dict[str, Any]:
-    """Return a message for JSON. The payload stays a text, so that not even the digits of a number change."""
-    names = (
-        "seq", "group_id", "priority", "attempts", "rank", "published_at", "due_at", "expires_at", "headers", "key",
-        "error",
-    )  # fmt: skip
+    """Return a message for JSON. The payload stays a text, so that not even the digits of a number change.
+
+    Without `payload`, it has neither the values of headers nor the results of steps. They can be secret too.
+    """
+    names = ("seq", "group_id", "priority", "attempts", "rank", "published_at", "due_at", "expires_at", "key", "error")
     values: dict[str, Any] = {name: getattr(message, name) for name in names}
+    values["header_names"] = list(message.headers)
     values["bytes"] = len(message.raw.encode())
     values["steps"] = {
         step.name: {"done_at": step.done_at} | ({"result": step.result} if payload else {})
         for step in message.steps.values()
     }
-    return values | {"raw": message.raw} if payload else values
+    return values | {"headers": message.headers, "raw": message.raw} if payload else values
 
 
 def describe_state(message: FoundMessage[Any]) -> str:

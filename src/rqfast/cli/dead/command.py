@@ -33,7 +33,7 @@ ERROR_COLUMNS = (
 )
 # The names of fields where those for people and for JSON differ.
 TITLES = {
-    "seq": "id", "group_id": "group", "raw": "payload",
+    "seq": "id", "group_id": "group", "raw": "payload", "header_names": "headers",
     "steps": "finished steps", "died_at": "died (UTC)", "published_at": "published (UTC)", "due_at": "due (UTC)",
 }  # fmt: skip
 # How many dead letters are read or deleted at a time.
@@ -77,7 +77,8 @@ def list_dead(
 ) -> None:
     """List dead letters with the time and the reason, the newest first.
 
-    With --json, --export or --after, they come in the order of their ids.
+    With --json, --export or --after, they come in the order of their ids. --export refuses dead letters with finished
+    steps, because a published copy would run them again.
     """
     _check_groups(group, prefix)
     newest = newest or before is not None
@@ -92,7 +93,7 @@ def list_dead(
         read = _read(transport, after, last, newest, group_id=group, prefix=prefix, limit=size)
         found = islice((letter for letter in read if kind is None or kind_of(letter) == kind), most)
         if export:
-            write_lines(found)
+            write_lines(found, name_of(transport))
             return
         letters = list(found)
     more = f"{'--before' if newest else '--after'} {letters[-1].seq} or --limit" if letters else ""
@@ -150,7 +151,8 @@ def show_dead(
     rows = values | {name: timestamp(values[name]) for name in ("published_at", "due_at", "died_at")}
     error, traceback = rows.pop("error"), rows.pop("traceback")
     rows["steps"] = ", ".join(values["steps"])
-    rows["headers"] = ", ".join(f"{name}: {value}" for name, value in values["headers"].items())
+    headers = [f"{name}: {value}" for name, value in rows.pop("headers", {}).items()]
+    rows["header_names"] = ", ".join(headers if payload else values["header_names"])
     print_facts({TITLES.get(name, name): str(value) for name, value in rows.items() if value not in ("", None)})
     for text in filter(None, (error, traceback)):
         print_text(f"\n{text}")

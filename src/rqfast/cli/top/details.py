@@ -32,7 +32,7 @@ def first_message(transport: Transport[Any], group: GroupInfo) -> Details:
             "published (UTC)": brief(message.published_at),
             "due (UTC)": brief(message.due_at),
             "key": message.key or "",
-            "headers": ", ".join(f"{name}: {value}" for name, value in message.headers.items()),
+            "headers": ", ".join(message.headers),  # Their values can be secret.
             "last error": headline(message.error),
             "payload": message.raw,
         }
