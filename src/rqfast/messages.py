@@ -276,8 +276,7 @@ class ImportInfo:
     Attributes:
         name: the value of `resume`.
         stored: how many rows are stored.
-        used_at: when the name was last used, in seconds since 1970. It is kept for 30 days after that, or for 400
-            if it comes from `rqfast publish --resume`.
+        used_at: when the name was last used, in seconds since 1970.
     """
 
     name: str

@@ -124,24 +124,17 @@ def forget(place):
     assert call("imports", "forget", json.loads(STATE.read_text())["run"], *place.options).ok
 
 
-def expire(place, days=401):
-    with place.open() as queue:
-        rqfast.Database(queue).execute(f"UPDATE rqfast_{place.name}_imports SET used_at=used_at-{days}*86400")
-
-
-def test_a_yearly_job_continues(place):
+def test_a_job_continues_after_years(place):
     assert publish(place, lines(1, 2)).ok
-    expire(place, 366)
     with place.open() as queue:
-        queue.publish_many([("a", {"n": 3})], resume="deletes old positions")
-    assert publish(place, lines(1, 2, 4)).ok
-    assert handle(place) == [1, 2, 3, 4]
+        rqfast.Database(queue).execute(f"UPDATE rqfast_{place.name}_imports SET used_at=used_at-4000*86400")
+    assert publish(place, lines(1, 2, 3)).ok
+    assert handle(place) == [1, 2, 3]
 
 
-@pytest.mark.parametrize("lose", [forget, expire])
-def test_without_a_position_it_continues_only_with_skip(place, lose):
+def test_without_a_position_it_continues_only_with_skip(place):
     assert publish(place, lines(1, 2)).ok
-    lose(place)
+    forget(place)
     for options in ((), (), ("--skip", "1")):
         ran = publish(place, lines(1, 2, 3), *options)
         assert (ran.status, ran.out) == (1, "") and ran.err.endswith("once with --skip 2\n")
@@ -150,20 +143,20 @@ def test_without_a_position_it_continues_only_with_skip(place, lose):
     assert handle(place) == [1, 2, 3, 4]
 
 
-def test_a_killed_run_whose_position_has_expired(place):
+def test_a_killed_run_whose_position_was_forgotten(place):
     text = f"{lines(1)}\n?\n{lines(2)}"
     with unconfirmed():
         assert publish(place, text, "--reject", "bad").ok
-    expire(place)
+    forget(place)
     ran = publish(place, text + lines(3), "--reject", "bad")
     assert ran.status == 1 and "(1 to 4)" in ran.err
     assert publish(place, text + lines(3), "--skip", "4").ok and publish(place, text + lines(3, 4)).ok
     assert handle(place) == [1, 2, 3, 4]
 
 
-def test_a_cut_row_whose_position_has_expired(place):
+def test_a_cut_row_whose_position_was_forgotten(place):
     assert publish(place, "g,n\na,1\na,2").status == 0
-    expire(place)
+    forget(place)
     assert "--skip 2 (the next row was half written" in publish(place, "g,n\na,1\na,25\n").err
     assert publish(place, "g,n\na,1\na,25\n", "--skip", "2").ok
     assert handle(place) == ["1", "2", "25"]

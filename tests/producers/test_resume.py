@@ -219,17 +219,19 @@ def test_an_import_stops_when_its_name_is_forgotten(site):
     assert site.events("g") == [0]
 
 
-def test_names_are_kept_for_thirty_days_after_their_last_use(tmp_path):
+@pytest.mark.parametrize("name", ["invoices", "0123456789abcdef"])
+def test_a_name_is_kept_until_it_is_forgotten(tmp_path, name):
     clock = Clock()
     with rqfast.connect(tmp_path / "q.db", clock=clock) as queue:
-        for name in ("used", "again", "old"):
-            queue.publish_many(rows(3), resume=name)
-        clock.advance(30 * DAY - 1)
-        assert len(queue.publish_many(rows(3), resume="used")) == 0
-        clock.advance(29 * DAY)
-        assert [(one.name, one.used_at) for one in queue.imports()] == [("used", clock.now - 29 * DAY)]
-        assert len(queue.publish_many(rows(2), resume="again")) == 2
-        assert rqfast.Database(queue).query("SELECT name FROM rqfast_imports ORDER BY 1") == [["again"], ["used"]]
+        queue.publish_many(rows(3), resume=name)
+    clock.advance(4000 * DAY)
+    with rqfast.connect(tmp_path / "q.db", clock=clock) as queue:
+        queue.publish_many(rows(1), resume="other")
+        assert {one.name: clock.now - one.used_at for one in queue.imports()} == {name: 4000 * DAY, "other": 0}
+        assert len(queue.publish_many(rows(4), resume=name)) == 1
+        clock.advance(4000 * DAY)
+        assert queue.forget_import(name)
+        assert len(queue.publish_many(rows(4), resume=name)) == 4
 
 
 def test_the_command_lists_and_forgets_names(tmp_path):

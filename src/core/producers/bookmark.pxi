@@ -32,7 +32,7 @@ cdef class Bookmark:
 
     Args:
         skipped, stored: how many rows the queue has, and their digest. It is "" if there are none.
-        step, prune: the statements `import_step` and `import_prune`.
+        step: the statement `import_step`.
 
     Attributes:
         position: how many rows were read. A caller adds those that get no message.
@@ -42,19 +42,17 @@ cdef class Bookmark:
     cdef readonly Py_ssize_t skipped
     cdef public Py_ssize_t position
     cdef str step
-    cdef str prune
     # The queue's digest at the start, and after all rows that were taken. 0 means that it has none.
     cdef uint64_t stored
     cdef uint64_t expected
     # The digest of the rows that were read.
     cdef uint64_t read
 
-    def __init__(self, str name not None, Py_ssize_t skipped, str stored not None, str step not None, str prune not None):
+    def __init__(self, str name not None, Py_ssize_t skipped, str stored not None, str step not None):
         self.name = name
         self.skipped = skipped
         self.stored = self.expected = int(stored or "0", 16)
         self.step = step
-        self.prune = prune
         self.read = FNV_OFFSET
 
     @property
@@ -100,10 +98,7 @@ cdef class Bookmark:
 
     cdef list _move(self, uint64_t earlier, Py_ssize_t position, uint64_t digest):
         step = _json([self.name, _digest_text(earlier), position, _digest_text(digest)])
-        statements = [(IMPORT_STEP, [self.step, step])]
-        if earlier == self.stored:
-            statements.append(("import_prune", [self.prune]))
-        return statements
+        return [(IMPORT_STEP, [self.step, step])]
 
     cdef Transaction _chunk(self, list rows, Py_ssize_t size):
         # Return the transaction for consecutive rows with this many bytes.

@@ -154,14 +154,13 @@ class OperationFactory:
         return Resume(name, self.read_bookmark(name), trust_position)
 
     def bookmark(self, name: str, stored: int = 0, digest: str = "") -> _core.Bookmark:
-        texts = self.queue.statements.operate
-        return _core.Bookmark(name, stored, digest, texts["import_step"], texts["import_prune"])
+        return _core.Bookmark(name, stored, digest, self.queue.statements.operate["import_step"])
 
     def read_bookmark(self, name: str) -> Query[_core.Bookmark]:
         def bookmark(rows: list[Rows]) -> _core.Bookmark:
             return self.bookmark(name, *rows[0][0]) if rows[0] else self.bookmark(name)
 
-        statement = [self.queue.statements.operate["import_read"], self.queue.now(), _core.dump_json([name]).decode()]
+        statement = [self.queue.statements.operate["import_read"], _core.dump_json([name]).decode()]
         return Query(["import_read"], [statement], bookmark, follows_writes=True)
 
     def atomic(self, items: Iterable[Any], with_statements: Any) -> _core.Transaction:

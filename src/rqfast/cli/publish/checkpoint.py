@@ -70,7 +70,7 @@ class Checkpoint:
     Attributes:
         file: The file of `--resume`, or None.
         source: The path of the input, or "-" for stdin.
-        run: The name of the import. `import_kept` in sql/operate/imports.sql relies on its form.
+        run: The name of the import.
         lines: The number of lines that were published. In a JSON array, each record counts as a line.
         published: The number of records in these lines, with the rejected ones.
         first: A hash of the first line, which shows that the input is still the same file. "" while it may change.
@@ -222,8 +222,8 @@ class Checkpoint:
             f"{self.file} has sent {count(max(self.sent, self.lines), self._unit)} to {self.target}, but {where} has "
             "no position for them. Nothing was published now. If the queue lacks these messages, as after a restore "
             f"from before the import, delete {self.file} to publish all again: run `{remove}`, and then the same "
-            "command. If it only lacks the position, as after a long pause, `rqfast imports forget`, or a drop of the "
-            f"drained queue, run the same command once with {skip}"
+            "command. If it only lacks the position, as after `rqfast imports forget` or a drop of the drained queue, "
+            f"run the same command once with {skip}"
         )
 
     def _after_cut(self, earlier: EarlierLines, cut: bytes) -> list[Chunk]:

@@ -6,7 +6,7 @@
 -- parameters: now
 
 -- operation: prune
-prune_dedup, prune_history, prune_replayed, prune_imports, prune_trials, prune_crashed, prune_workers, prune_reports
+prune_dedup, prune_history, prune_replayed, prune_trials, prune_crashed, prune_workers, prune_reports
 
 -- fragment: PRUNE_STEP
 2000
@@ -26,9 +26,6 @@ FROM {replayed} r INDEXED BY {r_forget} WHERE r.forget_at<{x}
 -- name: prune_replayed
 DELETE FROM {replayed}
 WHERE seq IN (SELECT r.seq {old_replayed({look_at})} ORDER BY r.forget_at,r.seq LIMIT {PRUNE_STEP})
-
--- name: prune_imports
-{delete_imports({look_at})}
 
 -- name: prune_trials
 -- A row stays if an operator removes its message after the crash. Forget it after 30 days.
@@ -71,8 +68,7 @@ DELETE FROM {lane} WHERE lane IN (
 SELECT ifnull(
     (SELECT min(lane) FROM {lane} WHERE at<{day_ago})
     ,iif(
-        EXISTS({expired_ids({look_at})}) OR EXISTS(SELECT 1 {old_history}) OR EXISTS(SELECT 1 {old_imports(:now)})
-            OR EXISTS(SELECT 1 {old_replayed(:now)})
+        EXISTS({expired_ids({look_at})}) OR EXISTS(SELECT 1 {old_history}) OR EXISTS(SELECT 1 {old_replayed(:now)})
         ,'',NULL
     )
 )

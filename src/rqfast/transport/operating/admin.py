@@ -295,7 +295,7 @@ class AdminFactory:
         def answer(rows: list[Rows]) -> list[ImportInfo]:
             return [ImportInfo(name, int(stored), float(used_at)) for name, stored, used_at in rows[0]]
 
-        return self._query(answer, ["imports_list", self._now()])
+        return self._query(answer, ["imports_list"])
 
     def workers(self) -> Query[list[WorkerInfo]]:
         now = self._now()
