@@ -40,9 +40,9 @@ def test_one(place: Place) -> None:
 def test_only_one_that_waits(place: Place) -> None:
     options = [*place.options, "--key", "k", "--if-waiting"]
     seq = call("publish", "g", "1", *options, "skip", "--expires", "60").ok.out
-    assert call("publish", "h", "2", *options, "skip", "--expires", "60").ok.out == seq
-    assert call("publish", "h", "3", *options, "replace", "--expires", "90").ok.out == seq
-    line = {"group_id": "h", "event": 4, "key": "k", "if_waiting": "skip", "expires": 1}
+    assert call("publish", "g", "2", *options, "skip", "--expires", "60").ok.out == seq
+    assert call("publish", "g", "3", *options, "replace", "--expires", "90").ok.out == seq
+    line = {"group_id": "g", "event": 4, "key": "k", "if_waiting": "skip", "expires": 1}
     ran = call("publish", *place.options, "--resume", "state", stdin=lines_of(line))
     assert ran.ok.out == "Published 0 messages. Found 1 duplicate.\n"
     with place.open() as transport:

@@ -52,10 +52,10 @@ def test_a_new_event_brings_its_own_time(q: Queue, clock: Clock) -> None:
 def test_what_nobody_claims_in_time_becomes_a_dead_letter(q: Queue, clock: Clock) -> None:
     view = q.open(clock=clock)
     view.publish("g", 1, key="k", expires=60)
-    view.publish("g", 2)
+    view.publish("h", 2)
     clock.advance(61)
     # It does not wait any more, whether or not it was removed already.
-    seq = view.publish("h", 3, key="k", if_waiting="skip")
+    seq = view.publish("g", 3, key="k", if_waiting="skip")
     leases = view.claim_many("w", limit=2)
     if len(leases) == 1:  # The first claim only removed the message that had expired.
         leases += view.claim_many("w", limit=2, wait=10)

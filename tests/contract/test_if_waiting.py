@@ -1,4 +1,4 @@
-"""publish(if_waiting=) publishes nothing, or changes the waiting message with the same key. cancel deletes it."""
+"""publish(if_waiting=) publishes nothing, or changes the waiting message with its group and key. cancel deletes it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from rqfast import LeaseLost, Message
+from rqfast import LeaseLost, Message, StatementError
 from tests.support.views import Clock, Lease, Queue, View, queue_name
 
 MODES = ("skip", "replace")
@@ -38,7 +38,7 @@ def test_skip_publishes_nothing_while_one_waits(q: Queue, clock: Clock, state: s
     view, other = q.open(clock=clock), q.open(clock=clock)
     seq = view.publish("g", 1, key="k", if_waiting="skip")
     WAITING[state](view, clock)
-    assert view.publish("h", 2, key="k", if_waiting="skip") == seq
+    assert view.publish("g", 2, key="k", if_waiting="skip") == seq
     assert other.publish("g", 3, key="k", if_waiting="skip") == seq
     assert [(message.seq, message.event) for message in view.find("k")] == [(seq, 1)]
     assert view.stats().messages == 1
@@ -52,12 +52,12 @@ def test_replace_changes_the_event_and_keeps_the_place(q: Queue, clock: Clock, s
     WAITING[state](view, clock)
     before = view.find("k")[0]
     view.publish("g", "later")
-    assert view.publish("h", 2, 3, rank=9, delay=900, headers={"h": 2}, key="k", if_waiting="replace") == seq
+    assert view.publish("g", 2, 3, rank=9, delay=900, headers={"h": 2}, key="k", if_waiting="replace") == seq
     (found,) = view.find("k")
     assert (found.event, found.headers, found.attempts) == (2, {"h": 2}, 0)
     kept = ("seq", "group_id", "rank", "due_at", "published_at", "priority", "state")
     assert [getattr(found, name) for name in kept] == [getattr(before, name) for name in kept]
-    assert view.publish("h", 3, key="k", if_waiting="replace") == seq
+    assert view.publish("g", 3, key="k", if_waiting="replace") == seq
     assert view.find("k")[0].headers == {}
     clock.advance(61)
     view.resume("g")
@@ -101,9 +101,9 @@ def test_many_at_once(q: Queue) -> None:
             Message("a", 1, key="k", if_waiting="skip"),
             Message("a", 2, key="k", if_waiting="skip"),
             Message("b", 3, key="plain"),
-            Message("c", 4, key="plain", if_waiting="replace"),
-            Message("c", 5, key="plain", if_waiting="replace"),
-            Message("c", 6, key="old", if_waiting="replace"),
+            Message("b", 4, key="plain", if_waiting="replace"),
+            Message("b", 5, key="plain", if_waiting="replace"),
+            Message("g", 6, key="old", if_waiting="replace"),
             Message("d", 7, key="new", if_waiting="skip"),
             Message("d", 8, key="new"),
         ],
@@ -120,7 +120,7 @@ def test_one_request_leaves_the_same_as_one_call_after_the_other(q: Queue, clock
     choose = random.Random(1).choice
     news = [
         Message(
-            "g", n, key=choose("abcdefgh"), rank=choose((0, 0, 1)), delay=choose((0, 0, 50)),
+            choose("gh"), n, key=choose("abcd"), rank=choose((0, 0, 1)), delay=choose((0, 0, 50)),
             expires=choose((None, 10, 99)), if_waiting=choose((None, *MODES)),
         )
         for n in range(48)
@@ -129,14 +129,15 @@ def test_one_request_leaves_the_same_as_one_call_after_the_other(q: Queue, clock
     for step in (1, 16):
         for start in range(0, len(news), step):
             view.publish_many(news[start : start + step])
-        left.append([(one.event, one.rank, one.due_at, one.expires_at) for one in view.peek("g", limit=99)])
-        view.purge("g")
+        found = view.peek("g", limit=99) + view.peek("h", limit=99)
+        left.append([(one.event, one.rank, one.due_at, one.expires_at) for one in found])
+        view.purge(everything=True)
     assert left[0] == left[1] and 8 < len(left[0]) < 48
 
 
 def test_the_last_replace_wins_although_groups_travel_apart(q: Queue) -> None:
     view = q.open()
-    news = [Message(f"g{n % 23}", n, key=f"k{n % 10}", if_waiting="replace") for n in range(60)]
+    news = [Message(f"g{n % 10}", n, key=f"k{n % 10}", if_waiting="replace") for n in range(60)]
     view.publish_many([Message(f"g{n % 23}", 0) for n in range(600)] + news)
     assert [[one.event for one in view.find(f"k{n}")] for n in range(10)] == [[n] for n in range(50, 60)]
 
@@ -181,10 +182,41 @@ def test_a_copy_with_a_known_dedup_id_does_not_wait(q: Queue) -> None:
 
 def test_the_last_of_several_that_wait(q: Queue) -> None:
     view = q.open()
-    seqs = [view.publish(group, 1, key="k") for group in "abc"]
-    assert view.claim("w", group_id="c") is not None
-    assert view.publish("d", 2, key="k", if_waiting="replace") == seqs[1]
+    seqs = [view.publish(group, 1, key="k") for group in "aab"]
+    assert view.publish("a", 2, key="k", if_waiting="replace") == seqs[1]
     assert [message.event for message in view.find("k")] == [1, 2, 1]
+
+
+def acknowledging(view: View, news: list[Message]) -> None:
+    view.publish("source", 0)
+    view.ack(view.claim("w", group_id="source"), publish=news)
+
+
+WAYS: dict[str, Callable[[View, list[Message]], object]] = {
+    "publish": lambda view, news: [
+        view.publish(new.group_id, new.event, key=new.key, if_waiting=new.if_waiting) for new in news
+    ],
+    "publish_many": lambda view, news: view.publish_many(news),
+    "atomic": lambda view, news: view.publish_many(news, atomic=True),
+    "ack": acknowledging,
+}
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("way", WAYS)
+def test_only_messages_of_the_same_group_count(q: Queue, way: str, mode: Any) -> None:
+    view = q.open()
+    view.publish("copy", 0, key="k")
+    WAYS[way](view, [Message(group, n, key="k", if_waiting=mode) for n, group in enumerate("abab", 1)])
+    expected = {"copy": [0], "a": [1], "b": [2]} if mode == "skip" else {"copy": [0], "a": [3], "b": [4]}
+    assert {group: [one.event for one in view.peek(group)] for group in expected} == expected
+    assert len(view.find("k")) == view.cancel("k") == 3
+
+
+def test_find_returns_the_oldest_of_all_groups(q: Queue) -> None:
+    view = q.open()
+    seqs = [view.publish(group, 1, key="k") for group in "cabc"]
+    assert [message.seq for message in view.find("k", 3)] == seqs[:3]
 
 
 def test_with_an_acknowledgement(q: Queue) -> None:
@@ -210,6 +242,19 @@ def test_in_another_queue(q: Queue) -> None:
     view.publish("g", 0)
     view.ack(take(view), publish=[Message("h", 3, key="k", if_waiting="skip", queue=name)])
     assert [message.event for message in other.find("k")] == [3]
+
+
+def test_another_queue_with_older_tables_must_be_upgraded_first(q: Queue) -> None:
+    view, other = q.open(), q.open(queue=(name := queue_name()))
+    other.publish("a", 1, key="k")
+    q.execute("UPDATE rqfast_schema SET revision=10 WHERE queue=?", name)
+    view.publish("g", 0)
+    lease, new = take(view), Message("b", 2, key="k", if_waiting="replace", queue=name)
+    with pytest.raises(StatementError, match=r"nothing was applied.*rqfast schema upgrade"):
+        view.ack(lease, publish=[new])
+    q.open(queue=name)
+    view.ack(lease, publish=[new])
+    assert [(message.group_id, message.event) for message in other.find("k")] == [("a", 1), ("b", 2)]
 
 
 def test_statements_are_committed_in_any_case(q: Queue) -> None:

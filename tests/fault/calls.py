@@ -463,7 +463,7 @@ CALLS = [
     Call(
         "publish with if_waiting",
         _published_with_key,
-        lambda view, _: view.publish("h", "new", key="k", if_waiting="replace"),
+        lambda view, _: view.publish(GROUP, "new", key="k", if_waiting="replace"),
         _check_replaced,
     ),
     Call("cancel", _published_with_key, lambda view, _: view.cancel("k"), _check_cancelled),

@@ -74,10 +74,9 @@ class AdminCall:
 
     def _cancel(self, oracle: Oracle) -> bool:
         bound = self._fix_bound(oracle.last_seq)
-        found = sorted(seq for seq, message in oracle.messages.items() if message.key == self.group)
-        seen = [seq for seq in found if self._after < seq <= bound][: self.step]
+        found = [m for m in oracle.messages.values() if m.key == self.group and not oracle.in_work(m)]
+        seen = [m.seq for m in sorted(found, key=lambda m: (m.group, Message.order(m))) if m.seq <= bound][: self.step]
         self._remove(oracle, seen)
-        self._after = seen[-1] if seen else inf
         return len(seen) == self.step
 
     def _dead_letter(self, oracle: Oracle) -> bool:

@@ -330,7 +330,7 @@ class Oracle:
             if new.dedup is not None and new.dedup in self.dedup:
                 seqs.append(self.dedup[new.dedup].seq)
                 continue
-            waiting = self._waiting(new.key) if new.if_waiting else None
+            waiting = self._waiting(new.group, new.key) if new.if_waiting else None
             if waiting is None:
                 self._add(seq, new)
             else:
@@ -370,11 +370,11 @@ class Oracle:
         elif waiting.expires is not None:
             waiting.expires = expires and max(waiting.expires, expires)
 
-    def _waiting(self, key: str | None) -> Message | None:
-        """Of the messages with this key that wait, return the one that is delivered last."""
+    def _waiting(self, group: str, key: str | None) -> Message | None:
+        """Of the messages of a group with this key that wait, return the one that is delivered last."""
         over = {message.seq for message in self.expired(self.time) if not message.attempts}
         over |= {seq for seq, _ in self.steps}
-        found = [m for m in self.messages.values() if m.key == key and not self.in_work(m) and m.seq not in over]
+        found = [m for m in self.of(group) if m.key == key and not self.in_work(m) and m.seq not in over]
         return max(found, key=Message.order, default=None)
 
     def _end_expired(self, group: str) -> None:

@@ -41,8 +41,8 @@ FIRST_SEEDS = {
     "a known dedup id refuses bundles of others": 39,
     "old workers free what rqfast holds": 37,
     "skip replaces the event": 36,
-    "a message that has expired waits": 24,
-    "a message that was claimed and has expired does not wait": 24,
+    "a message that has expired waits": 35,
+    "a message that was claimed and has expired does not wait": 35,
     "delete takes what is in work": 32,
     "steps of a dropped dead letter stay": 31,
     "dropping dead letters keeps the dedup ids": 27,
@@ -535,6 +535,7 @@ BOUND: dict[str, list[Edit]] = {
 NOT_RUNNING = re.compile(r" AND NOT \([^()]*(\([^()]*\)[^()]*)*\)")
 KEYED: dict[str, list[Edit]] = {
     "a message is published although one with its key waits": [Edit("offered_do", "waiting>0", "waiting>9")],
+    "a message of another group waits": [Edit("offered_do", " AND group_id=NEW.group_id", "")],
     "a running message waits": [Edit("offered_do", ",lock_expiry<NEW.published_at", ",1")],
     "a message that has expired waits": [Edit("offered_do", "attempts OR expires>NEW.published_at", "1")],
     "a message that was claimed and has expired does not wait": [Edit("offered_do", "attempts OR ", "")],
@@ -556,7 +557,7 @@ KEYED: dict[str, list[Edit]] = {
     "a retry that does not count costs an attempt": [Edit("settle_apply", " OR n NOTNULL", "")],
     "cancel takes what is in work": [Edit("cancel", NOT_RUNNING, "")],
     "cancel takes other keys": [Edit("cancel", "=?2->>0", ">=?2->>0")],
-    "cancel ends after a step": [Edit("cancel_step", "iif(count(*)=?6,max(seq),NULL)", "NULL")],
+    "cancel ends after a step": [Edit("cancel_count", "iif(count(*)=?6,max(seq),NULL)", "NULL")],
     "cancel keeps the dedup ids": [Edit("cancel_forget", "SELECT seq", "SELECT seq+1")],
 }
 # Mistakes in the results that are read again after a lost reply.

@@ -199,10 +199,11 @@ def _lost_lease(queue: Queue) -> Lease[Any]:
 
 
 def from_another_queue(other: Queue, counted: Counted) -> None:
-    other.publish("order", 1)
-    [lease] = other.claim_many()
-    with counted("ack"):
-        other.ack(lease, publish=[Message(FREE, 1, queue="")])
+    for if_waiting in (None, "skip"):
+        other.publish("order", 1)
+        [lease] = other.claim_many()
+        with counted(f"ack with if_waiting={if_waiting}"):
+            other.ack(lease, publish=[Message(FREE, 1, key=if_waiting, if_waiting=if_waiting, queue="")])
 
 
 def through_a_hub(queue: Queue, counted: Counted) -> None:

@@ -149,6 +149,33 @@ def test_a_page_of_groups_by_name_does_not_read_the_others(queues: Queues) -> No
     assert not grown(queues, SHAPES["ready"], pages)
 
 
+def shared_key(queue: Queue, size: int) -> None:
+    """Many groups use one key. One group is deep with that key, and another with other keys."""
+    queue.publish_many(Message(f"customer/{n}", n, key="profile") for n in range(size))
+    queue.publish_many(Message("same keys", n, key="profile") for n in range(size))
+    queue.publish_many(Message("other keys", n, key=f"{n}") for n in range(size))
+
+
+@pytest.mark.parametrize("if_waiting", ["skip", "replace"])
+def test_if_waiting_reads_neither_other_groups_nor_its_whole_group(queues: Queues, if_waiting: Any) -> None:
+    def publishes(queue: Queue, counted: Counted, clock: Clock) -> None:
+        for group in ("customer/0", "new", "same keys", "other keys"):
+            for turn in ("first", "second"):
+                with counted(f"{turn} to {group}"):
+                    queue.publish(group, 0, key="profile", if_waiting=if_waiting)
+
+    assert not grown(queues, shared_key, publishes)
+
+
+def test_cancel_does_not_read_the_rest_of_a_key_in_each_step(queues: Queues) -> None:
+    def cancel(queue: Queue, counted: Counted, clock: Clock) -> None:
+        with counted("cancel"):
+            assert queue.cancel("profile") >= 2 * SMALL
+
+    small, large = (queues.work_after(shared_key, size, cancel)["cancel"].total() / size for size in (SMALL, 4 * LARGE))
+    assert large < 1.1 * small
+
+
 def test_tenants_that_nobody_serves_do_not_slow_down_other_claims(queues: Queues) -> None:
     def tenants(queue: Queue, size: int) -> None:
         for n in range(size // 25):

@@ -34,9 +34,8 @@ cdef class BatchFiller:
     # The batch takes no more publishes once it has this many rows. Otherwise a long backlog would fill every batch, and leave
     # no room for claims.
     cdef Py_ssize_t max_new_rows
-    # The imports (by their stream) and the message keys that had a call passed over. Later calls must not overtake it. The
-    # value of a key says whether any of these messages had `if_waiting`.
-    cdef dict passed
+    # The streams of imports and the dedup ids that had a call passed over. Later calls must not overtake it.
+    cdef set passed
     cdef set passed_ids
 
     cdef Batch fill(self, bint skips_risky):
@@ -44,7 +43,7 @@ cdef class BatchFiller:
         cdef WaitingCalls waiting = self.waiting
         cdef Batch batch = Batch()
         _fillings += 1
-        self.batch, self.number, self.passed, self.passed_ids = batch, _fillings, {}, set()
+        self.batch, self.number, self.passed, self.passed_ids = batch, _fillings, set(), set()
         batch.reserved_runs = MAX_RUNS // 2 if waiting.claims.size() else 0
         self.max_new_rows = self.max_rows - self._room_for_claims()
         self.max_risky = 0 if skips_risky else PY_SSIZE_T_MAX
@@ -118,7 +117,7 @@ cdef class BatchFiller:
             at += 1
         cdef Transaction chunk = (<RowStream>first.stream).bookmark._chunk(items[start:at], size)
         if first.stream in self.passed or not self._try_add(chunk):
-            self.passed[first.stream] = True
+            self.passed.add(first.stream)
             self._pass_over(chunk)
             kept += chunk.publishes
         return at - start
@@ -139,9 +138,6 @@ cdef class BatchFiller:
         self._state(call).closed = True
         if call.kind == IS_PUBLISH and (<Publish>call).dedup_id is not None:
             self.passed_ids.add((<Publish>call).dedup_id)
-        if call.kind == IS_PUBLISH and (<Publish>call).key is not None:
-            key = (<Publish>call).key
-            self.passed[key] = self.passed.get(key) or (<Publish>call).if_waiting
         return 0
 
     cdef bint _try_add(self, Operation call) except -1:
@@ -169,10 +165,6 @@ cdef class BatchFiller:
             # the transaction's result may depend on which of them is stored.
             if call.dedup_id in self.batch.dedup_ids and (call.in_transaction or self.batch.transactions):
                 return False
-        # `if_waiting` looks for the key in all groups. If two messages with one key changed places, the wrong one could be
-        # skipped or replaced.
-        if call.key is not None and call.key in self.passed and (call.if_waiting or self.passed[call.key]):
-            return False
         return self.batch.takes_publish(call)
 
     cdef bint _try_add_settlement(self, Settlement call) except -1:

@@ -30,8 +30,8 @@ cdef class WaitingCalls:
     cdef Py_ssize_t streamed_size
     cdef Py_ssize_t max_rows
     cdef Py_ssize_t max_size
-    # How many messages in the backlog have a key or a dedup id. While there are any, no such message passes the backlog,
-    # because it could overtake one with the same key or id in another group.
+    # How many messages in the backlog have a dedup id. While there are any, no such message passes the backlog,
+    # because it could overtake one with the same id in another group.
     cdef Py_ssize_t named
 
     def __init__(self, Py_ssize_t max_rows, Py_ssize_t max_size):
@@ -174,7 +174,7 @@ cdef list _parts(Operation transaction):
 
 
 cdef inline bint _is_named(Operation call):
-    return call.kind == IS_PUBLISH and ((<Publish>call).key is not None or (<Publish>call).dedup_id is not None)
+    return call.kind == IS_PUBLISH and (<Publish>call).dedup_id is not None
 
 
 def _sequence_of(Operation call):

@@ -166,7 +166,9 @@ ALTER TABLE {dead} ADD COLUMN key TEXT
 
 -- name: m_key
 -- since: 2
-CREATE INDEX {m_key} ON {messages}(key) WHERE key IS NOT NULL
+-- changed: 4.11
+-- The messages with a key, and those of each group in claim order. Many groups can use the same key.
+CREATE INDEX {m_key} ON {messages}(key,group_id,rank,due) WHERE key IS NOT NULL
 
 -- name: x_key
 -- since: 2
@@ -461,6 +463,7 @@ CREATE TABLE {imports}(
 
 -- name: i_used
 -- since: 4.2
+-- Only clients up to 0.5.0 use it.
 CREATE INDEX {i_used} ON {imports}(used_at)
 
 -- name: trials
@@ -660,7 +663,7 @@ SELECT 0,0,0,0,0,0,0,0,0,0,0 WHERE 0
 
 -- name: offered_do
 -- since: 4.1
--- changed: 4.9
+-- changed: 4.11
 -- Publishes one message, see queue/if_waiting.sql.
 CREATE TRIGGER IF NOT EXISTS {offered_do} INSTEAD OF INSERT ON {offered} BEGIN
     {find_waiting};

@@ -110,7 +110,7 @@ def publish(
     key: Annotated[str | None, typer.Option(help="A name by which `rqfast find` finds the message.")] = None,
     if_waiting: Annotated[
         Literal["skip", "replace"] | None,
-        typer.Option(help="If a message with this key waits, publish nothing, or give it the new payload."),
+        typer.Option(help="If a message with this group and key waits, publish nothing, or give it the new payload."),
     ] = None,
     expires: Annotated[
         float | None, duration_option(help="Time after which the message becomes a dead letter unless it was claimed.")

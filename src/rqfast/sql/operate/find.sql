@@ -39,11 +39,20 @@ ORDER BY m.seq LIMIT :count
 -- Count only the limits of the messages {x}.
 {with_reached(lim.prefix IN (SELECT substr(group_id,1,size) FROM (SELECT group_id {x}) CROSS JOIN {limit_sizes}))}
 
+-- fragment: first_with_key
+-- True for the first messages m with the key. The index has them by group, so without the bound SQLite would compute
+-- the state of all before it sorts them.
+m."key"={unwrap(:key)} AND m.seq<=(
+    SELECT max(seq) FROM (
+        SELECT seq FROM {messages} INDEXED BY {m_key} WHERE "key"={unwrap(:key)} ORDER BY seq LIMIT :count
+    )
+)
+
 -- name: find
 -- parameters: now, key, count
 -- Without unlikely(), SQLite reads all groups if the statistics show only one or two.
 {with_limits_of(FROM {messages} INDEXED BY {m_key} WHERE "key"={unwrap(:key)})}
-{find_in(INDEXED BY {m_key} CROSS JOIN {shown} s ON unlikely(s.group_id=m.group_id) WHERE m."key"={unwrap(:key)})}
+{find_in(INDEXED BY {m_key} CROSS JOIN {shown} s ON unlikely(s.group_id=m.group_id) WHERE {first_with_key})}
 
 -- name: find_seq
 -- parameters: now, seq, count

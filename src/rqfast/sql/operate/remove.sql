@@ -106,22 +106,19 @@ DELETE FROM {history} WHERE group_id={unwrap(:name)}
 operate_removes, operate_all_followers, purge_queue_step, purge_queue_count, dedup_index, purge_queue_forget,
 purge_queue, operate_ready, operate_drain
 
--- fragment: save_step_end
--- Save where this step ends among the messages {x}. Running messages count too, so every step is short.
-UPDATE {lane} SET base={seq_at_start}, upto=(
-    SELECT iif(count(*)=:step_size,max(seq),NULL) FROM (
-        SELECT k.seq FROM {messages} k {x} k.seq>:after AND k.seq<={seq_at_start}
-        ORDER BY k.seq LIMIT :step_size
-    )
-)
-WHERE lane=:lane
-
 -- fragment: queue_rows
 -- True if this step deletes message {x}.
 {x}.seq>:after AND {x}.seq<={noted(coalesce(upto,base))} AND NOT {running({x})}
 
 -- name: purge_queue_step
-{save_step_end(WHERE)}
+-- Save where this step ends. Running messages count too, so every step is short.
+UPDATE {lane} SET base={seq_at_start}, upto=(
+    SELECT iif(count(*)=:step_size,max(seq),NULL) FROM (
+        SELECT k.seq FROM {messages} k WHERE k.seq>:after AND k.seq<={seq_at_start}
+        ORDER BY k.seq LIMIT :step_size
+    )
+)
+WHERE lane=:lane
 
 -- name: purge_queue_count
 UPDATE {lane} SET (done,picked)=(
@@ -136,23 +133,25 @@ WHERE lane=:lane
 DELETE FROM {messages} WHERE {queue_rows({messages})}
 
 -- operation: cancel
--- Like purge_queue, for the messages with a key.
-operate_removes, cancel_step, cancel_count, dedup_index, cancel_forget, cancel, operate_ready, operate_drain
+operate_removes, cancel_count, dedup_index, cancel_forget, cancel, operate_ready, operate_drain
 
--- fragment: with_key
-INDEXED BY {m_key} WHERE {x}."key"={unwrap(:name)}
-
--- name: cancel_step
-{save_step_end({with_key(k)} AND)}
+-- fragment: key_rows
+-- The next messages with the key to delete.
+FROM (
+    SELECT k.group_id,k.seq FROM {messages} k INDEXED BY {m_key}
+    WHERE k."key"={unwrap(:name)} AND k.seq<={seq_at_start} AND NOT {running(k)}
+    ORDER BY k.group_id,k.rank,k.due,k.seq LIMIT :step_size
+)
 
 -- name: cancel_count
-UPDATE {lane} SET (done,picked)=(
-    SELECT count(*), json_group_array(DISTINCT k.group_id) FROM {messages} k {with_key(k)} AND {queue_rows(k)}
+-- A step that is not full is the last one.
+UPDATE {lane} SET base={seq_at_start}, (done,upto,picked)=(
+    SELECT count(*), iif(count(*)=:step_size,max(seq),NULL), json_group_array(DISTINCT group_id) {key_rows}
 )
 WHERE lane=:lane
 
 -- name: cancel_forget
-{forget(FROM {messages} {with_key({messages})} AND {queue_rows({messages})})}
+{forget({key_rows})}
 
 -- name: cancel
-DELETE FROM {messages} {with_key({messages})} AND {queue_rows({messages})}
+INSERT INTO {removing} SELECT seq {key_rows}

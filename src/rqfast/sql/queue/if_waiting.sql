@@ -13,11 +13,12 @@ ORDER BY key  -- This is the row's position in the list. A message's key is alwa
 
 -- fragment: find_waiting
 -- A row with if_waiting has a dedup id, which the client made up, and which dedup_take has pointed to the row's own
--- seq. If messages with the same key wait, point it to the one that is delivered last. The client reads the seq from
--- there, also after a lost reply. The INSERT always conflicts, as in claim_heads.
+-- seq. If messages of its group with the same key wait, point it to the one that is delivered last. The client reads
+-- the seq from there, also after a lost reply. The INSERT always conflicts, as in claim_heads.
 INSERT INTO {dedup}(id,seq,until)
 SELECT NEW.dedup_id,seq,0 FROM {messages} m INDEXED BY {m_key}
-WHERE NEW.if_waiting>{ALWAYS_PUBLISH} AND "key"=NEW."key"  -- The row skips or replaces.
+WHERE NEW.if_waiting>{ALWAYS_PUBLISH}  -- The row skips or replaces.
+    AND "key"=NEW."key" AND group_id=NEW.group_id
     AND iif(locked_by<>{PARKED},lock_expiry<NEW.published_at,1)  -- It is free (NULL) or parked, or its lease has ended.
     AND {not_expired(NEW.published_at)}
     AND seq NOT IN(SELECT seq FROM {steps})                      -- Its handler has finished no step.

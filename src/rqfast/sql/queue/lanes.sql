@@ -121,6 +121,13 @@ WHERE t<:now AND (
     )
 )
 
+-- name: other_revision
+-- parameters: queue
+-- That transaction cannot upgrade this queue. Roll it back if the trigger offered_do is so old that it would look for a
+-- key in all groups.
+UPDATE rqfast_schema SET revision=NULL  -- NOT NULL fails.
+WHERE queue=:queue AND (version,revision)<(4,11)
+
 -- name: other_lane
 -- parameters: lane
 -- Save the last seq before the messages of that transaction, as lane_step_publishing does.
