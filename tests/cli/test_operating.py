@@ -152,7 +152,7 @@ def test_dead_letters_are_listed_and_shown(with_dead: tuple[Place, list[int]]) -
         and page[-1] == f"Showing the first 1. Use --after {seqs[1]} or --limit for more."
     )
     shown = call("dead", "show", str(seqs[1]), *place.options).ok.out
-    assert "trace: 1" in shown and '{"n":1}' not in shown
+    assert "trace" in shown and "trace: 1" not in shown and '{"n":1}' not in shown
     assert '{"n":1}' in call("dead", "show", str(seqs[1]), *place.options, "--payload").ok.out
     assert call("dead", "show", str(seqs[1]), *place.options, "--payload", "--json").ok.json[0]["raw"] == '{"n":1}'
     none = call("dead", "show", str(seqs[2] + 1), *place.options)

@@ -151,7 +151,8 @@ def show_dead(
     rows = values | {name: timestamp(values[name]) for name in ("published_at", "due_at", "died_at")}
     error, traceback = rows.pop("error"), rows.pop("traceback")
     rows["steps"] = ", ".join(values["steps"])
-    headers = [f"{name}: {value}" for name, value in rows.pop("headers", {}).items()]
+    rows.pop("headers", None)
+    headers = [f"{name}: {value}" for name, value in values.get("headers", {}).items()]
     rows["header_names"] = ", ".join(headers if payload else values["header_names"])
     print_facts({TITLES.get(name, name): str(value) for name, value in rows.items() if value not in ("", None)})
     for text in filter(None, (error, traceback)):
