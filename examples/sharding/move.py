@@ -32,7 +32,11 @@ def dead() -> None:
         after = 0
         while page := shards.queue(name).dead_letters(prefix="customer-", limit=1000, after=after):
             for letter in page:
-                if shards.home(letter.group_id) != name:
+                if shards.home(letter.group_id) == name:
+                    continue
+                if letter.steps:
+                    print(name, letter.group_id, f"dead letter {letter.seq} stays, because it has finished steps")
+                else:
                     options = {"headers": letter.headers, "key": letter.key, "dedup_id": f"dead {name} {letter.seq}"}
                     shards.publish(letter.group_id, letter.raw.encode(), **options)
                     shards.queue(name).drop_dead_letters([letter.seq])

@@ -135,6 +135,8 @@ class StatementError(RqfastError, RuntimeError):
     def __init__(self, message: str, text: str = "", statement: str = "") -> None:
         if statement.startswith(OTHER_QUEUE) and "no such table" in text:
             message += "; this queue does not exist yet, so open it once to create it"
+        elif statement.startswith(OTHER_QUEUE) and "rqfast_schema.revision" in text:
+            message += "; the tables of this queue are too old for if_waiting, so run `rqfast schema upgrade`"
         super().__init__(message)
         self.text = text
         self.statement = statement

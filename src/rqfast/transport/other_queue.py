@@ -33,8 +33,7 @@ def publish_statements(queue: str | None, calls: list[Publish], now: float, wind
     name = OTHER_QUEUE + ("the default queue" if queue is None else f"queue {queue!r}")
     made = [[texts["other_time"], now]]
     if any(call.if_waiting for call in calls):
-        # Only clients of version 4.0 may have opened that queue so far.
-        made += [[statements.schema["offered"]], [statements.schema["offered_do"]]]
+        made.append([texts["other_revision"], queue or ""])
     batcher = Batcher(len(calls), 1 << 30)
     for call in calls:
         batcher.add(call)

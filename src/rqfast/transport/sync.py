@@ -148,7 +148,7 @@ class Transport(Generic[T], metaclass=TransportType):
                 deleting the message frees the id.
             key: A name of your choice, such as the number of an order. `find` and `rqfast find` look for it. It need
                 not be unique. 1 to 1,024 bytes in UTF-8.
-            if_waiting: What to do if a message with this `key` waits, in any group. "skip" publishes nothing.
+            if_waiting: What to do if a message with this `key` waits in this group. "skip" publishes nothing.
                 "replace" gives the waiting message the new event, headers and `expires`, and new attempts. It keeps its
                 place. Both return its id. A message waits until a worker claims it, and again before each retry,
                 unless its handler has finished steps. If none waits, this one is published. `with_statements` are

@@ -37,7 +37,7 @@ OneQueue: TypeAlias = Annotated[
 ]
 Json: TypeAlias = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]
 Yes: TypeAlias = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
-Payload: TypeAlias = Annotated[bool, typer.Option("--payload", help="Show the payload.")]
+Payload: TypeAlias = Annotated[bool, typer.Option("--payload", help="Show the payload and the values of headers.")]
 Create: TypeAlias = Annotated[
     bool, typer.Option("--create", help="Create the queue, and the file, if they do not exist.")
 ]

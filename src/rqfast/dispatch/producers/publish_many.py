@@ -198,7 +198,7 @@ class RowFeed:
     # -- the end ----------------------------------------------------------------------------------------------
 
     def touch(self) -> Transaction | None:
-        """Return the write that keeps the name and the digest of an import that has ended well without a new row."""
+        """Return the write that stores the time and the digest of an import that has ended well without a new row."""
         bookmark = self.stream.bookmark
         return bookmark.save() if bookmark and self._error is None and 0 < self._skipped == self.stream.taken else None
 
