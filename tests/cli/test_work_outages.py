@@ -50,9 +50,9 @@ async def fetch(db):
 
 
 @contextmanager
-def working(folder, code, url, queue, *options, start=COMMAND):
+def working(folder, code, url, queue, *options):
     (folder / "jobs.py").write_text(JOBS + code)
-    command = [*start, "work", "jobs:worker", "--create", *options]
+    command = [*COMMAND, "work", "jobs:worker", "--create", *options]
     env = environment(folder) | {"SHOP_URL": url, "SHOP_QUEUE": queue}
     with (
         (folder / "work.log").open("w") as log,
@@ -77,8 +77,7 @@ def wait_for_failed_starts(folder, process, processes):
 
 
 @pytest.mark.cluster("one node")
-@pytest.mark.parametrize("processes", [1, 2])
-@pytest.mark.parametrize("start", STARTS)
+@pytest.mark.parametrize(("start", "processes"), [("worker", 1), *((start, 2) for start in STARTS)])
 def test_an_outage_at_the_start(one_node, folder, start, processes):
     name = queue_name()
     with rqfast.connect(one_node.url, queue=name) as queue, ProxiedCluster(one_node) as proxied:
@@ -122,28 +121,36 @@ def test_a_signal_ends_the_wait(folder, processes):
     assert processes == "2" or "It never reached the database." in (folder / "work.log").read_text()
 
 
-def test_a_signal_prevents_the_restart(folder):
-    with working(folder, STARTS["module"], NOWHERE, "shop") as process:
-        wait_for_lines(folder, process, "cannot start yet", 1)
-        process.terminate()
-        # If the pause is over, the new process dies of the signal, as any that is still starting.
-        assert process.wait(SECONDS) in (0, -signal.SIGTERM)
+BUFFERED_LOG = """
+import logging.handlers
+audit = rqfast.connect("audit.db")
+class Publish(logging.Handler):
+    def emit(self, record):
+        audit.publish_soon("log", record.args[0])
+logging.getLogger("audit").addHandler(logging.handlers.MemoryHandler(1000, target=Publish()))
+for n in range(20):
+    logging.getLogger("audit").warning("line %d", n)
+"""
 
 
-def test_the_exit_hooks_of_a_script_run_once_before_each_restart(folder):
-    lock = repr(str(folder / "lock"))
-    script = f"import atexit, os, rqfast.cli; os.mkdir({lock}); atexit.register(os.rmdir, {lock}); rqfast.cli.main()"
-    with working(folder, STARTS["module"], NOWHERE, "shop", start=(sys.executable, "-c", script)) as process:
-        wait_for_failed_starts(folder, process, 1)
-    assert "Traceback" not in (folder / "work.log").read_text()
+@pytest.mark.parametrize("options", [[], ["--burst"]], ids=["serving", "burst"])
+@pytest.mark.parametrize("start", ["module", "hook"])
+def test_a_single_process_exits_if_the_outage_meets_its_own_code(folder, start, options):
+    with working(folder, BUFFERED_LOG + STARTS[start], NOWHERE, "shop", *options) as process:
+        assert process.wait(SECONDS) == 3
+    log = (folder / "work.log").read_text()
+    assert "connection refused" in log and "retrying" not in log and log.count("the exit hook ran") == 1
+    with rqfast.connect(folder / "audit.db") as audit:
+        assert [message.event for message in audit.peek("log", 100)] == list(range(20))
 
 
-def test_a_script_that_makes_up_the_arguments_does_not_run_again(folder):
-    (folder / "jobs.py").write_text(JOBS + STARTS["module"])
-    script = "import sys, rqfast.cli; sys.argv[1:] = 'work', 'jobs:worker'; sys.exit(rqfast.cli.main())"
-    env = environment(folder) | {"SHOP_URL": NOWHERE, "SHOP_QUEUE": "shop"}
-    ran = subprocess.run([sys.executable, "-c", script], env=env, capture_output=True, text=True, timeout=SECONDS)
-    assert ran.returncode == 2 and "connection refused" in ran.stderr and "retrying" not in ran.stderr
+def test_a_script_does_not_start_again_for_its_locale(folder):
+    script = f"import rqfast.cli\n{BUFFERED_LOG}\nprint('started', flush=True)\nrqfast.cli.main()"
+    env = environment(folder) | {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0", "RQFAST_NOTE": "é"}
+    ran = subprocess.run([sys.executable, "-c", script, "--help"], env=env, capture_output=True, timeout=SECONDS)
+    assert ran.stdout.count(b"started\n") == 1
+    with rqfast.connect(folder / "audit.db") as audit:
+        assert audit.stats().messages == 20
 
 
 @pytest.mark.parametrize("processes", ["1", "2"])

@@ -79,7 +79,8 @@ def work(
     it keeps dying. If every process fails to start three times in a row, the command exits. Rows of an Inbox wait
     until their leases end.
 
-    While the database is down, the command waits, also at its start. Only with --burst does it give up.
+    While the database is down, the command waits, also at its start. Only with --burst does it give up. If the
+    outage makes your module or a start-up hook fail, a single process exits with 3, so that a supervisor restarts it.
 
     The log goes to stderr, unless the module sets up logging itself.
     """

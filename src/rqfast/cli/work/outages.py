@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
 import logging
-import os
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
@@ -15,6 +12,7 @@ import typer
 
 from ...worker.lifecycle.signals import stop_on_signals
 from ...worker.outages import MAX_BACKOFF, OUTAGES, comes_from_outage
+from ..common.console import print_error
 from ..common.exit_codes import UNAVAILABLE
 from .supervisor import NO_DATABASE
 
@@ -27,7 +25,7 @@ class StartRetries:
     """Repeats the start of a worker.
 
     The user's module and hooks run only once in a process. A second run would find their clients closed, or double
-    their threads. So a start that fails in them, or after them, is repeated in a new process.
+    their threads. So a start that fails in them, or after them, ends the process. A supervisor starts a new one.
 
     Args:
         is_wanted: False in a burst, and once the worker has started.
@@ -38,13 +36,6 @@ class StartRetries:
         self.is_wanted: bool = is_wanted
         self._is_supervised = is_supervised
         self._is_stopped = False
-        # The folder and the environment, before the user's module changes them.
-        # None means that this process cannot replace itself.
-        self._origin: tuple[str, dict[str, str]] | None = None
-        # Windows cannot replace a process. A program that has made up the arguments may do other things too.
-        if os.name == "posix" and sys.argv[1:] == sys.orig_argv[1 - len(sys.argv) :]:
-            with suppress(FileNotFoundError):  # The working folder is gone.
-                self._origin = os.getcwd(), dict(os.environ)
 
     def on_signal(self, stop: Callable[[], None]) -> None:
         self._is_stopped = True
@@ -60,15 +51,14 @@ class StartRetries:
             try:
                 return start()
             except Exception as error:
-                can_retry = self._is_supervised or self._origin is not None or not has_run_user_code()
-                if not (self.is_wanted and can_retry and comes_from_outage(error)):
+                if not comes_from_outage(error):
                     raise
+                if not (self.is_wanted and (self._is_supervised or not has_run_user_code())):
+                    print_error(str(_outage_of(error)))
+                    raise typer.Exit(UNAVAILABLE) from error
                 asyncio.run(self._pause(error))
             if self._is_supervised:
                 raise typer.Exit(NO_DATABASE)
-            if self._origin is not None and has_run_user_code() and not self._is_stopped:
-                atexit.register(_restart, *self._origin)
-                raise typer.Exit(UNAVAILABLE)
         return None
 
     async def _pause(self, error: Exception) -> None:
@@ -78,15 +68,6 @@ class StartRetries:
             if not (self._is_stopped or self._is_supervised):
                 await asyncio.wait_for(signalled.wait(), MAX_BACKOFF)
         self._is_stopped |= signalled.is_set()
-
-
-def _restart(folder: str, environment: dict[str, str]) -> None:
-    """Replace this process while it exits. This is the newest exit hook, so all the others have yet to run."""
-    atexit.unregister(_restart)
-    atexit._run_exitfuncs()
-    sys.stdout.flush()
-    os.chdir(folder)
-    os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
 
 
 def _outage_of(error: BaseException) -> BaseException:
