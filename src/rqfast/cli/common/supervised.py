@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -16,6 +17,7 @@ import threading
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from importlib.machinery import ModuleSpec
+from itertools import pairwise
 from typing import IO, Any
 
 from .. import LINK_VARIABLE
@@ -110,13 +112,22 @@ def _command_line(arguments: Sequence[str]) -> list[str]:
     """Return the command line of a child. `main` takes the arguments from the link, so these are only for `ps`."""
     if getattr(sys, "frozen", False) or any(one.startswith("__main__:") for one in arguments):
         # A frozen program has no interpreter, and only a script itself can declare the worker in its `__main__`.
-        return [sys.executable, *sys.orig_argv[1:]]
+        return [sys.executable, *_without_passwords(sys.orig_argv[1:], arguments)]
     # multiprocessing uses this function for the same purpose. It leaves out -u and some options of -X.
     options: list[str] = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
     options += [f"-X{name}" if value is True else f"-X{name}={value}" for name, value in sys._xoptions.items()]
     if getattr(sys.__stdout__, "write_through", False):
         options.append("-u")
-    return [sys.executable, *options, "-c", _START, *arguments]
+    return [sys.executable, *options, "-c", _START, *_without_passwords(arguments, arguments)]
+
+
+def _without_passwords(shown: Sequence[str], arguments: Sequence[str]) -> list[str]:
+    """Hide the credentials of URLs, because every user of a machine can read the arguments of its processes."""
+    for option, url in pairwise(arguments):
+        if option == "--url" and "@" in url:
+            shown = [one.replace(url, "***@" + url.rpartition("@")[2]) for one in shown]
+    # A script can have URLs among its own arguments. An argument with spaces may be the code for `python -c`.
+    return [re.sub(r"^(\S*?://)\S*@(?=\S*$)", r"\1***@", one) for one in shown]
 
 
 def _describe_program() -> dict[str, Any]:
