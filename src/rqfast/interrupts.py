@@ -1,12 +1,12 @@
-"""Recognizes exceptions that come from outside the running code: from a signal handler or another thread."""
+"""Recognizes exceptions of signal handlers. In doubt, an exception is an ordinary error."""
 
 from __future__ import annotations
 
-import dis
 import inspect
 import signal
+import sys
 import traceback
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from functools import partial
 from types import FrameType
 
@@ -18,19 +18,21 @@ class LostInterrupt(RuntimeError):
     """A stand-in for an exception that a library has swallowed."""
 
 
-def is_interrupt(error: Exception) -> bool:
-    """Return True if a signal handler or another thread has raised this, for example to end a job that takes too long.
+def is_foreign(error: Exception, libraries: Collection[str]) -> bool:
+    """Return True if code that calls only rqfast, the standard library and these libraries cannot have raised this.
 
-    Its class says nothing, because a handler for SIGALRM often raises the TimeoutError that a socket raises too.
+    So a signal handler or another thread has raised it, for example to end a job that takes too long.
     """
-    return _is_from_handler(error) or _is_from_other_thread(error)
+    package = type(error).__module__.partition(".")[0]
+    is_known = package in sys.stdlib_module_names or package in libraries or f"{package}." == _OWN_MODULES
+    return not is_known or bool(_frames_of_handlers(error))
 
 
 def raise_interrupt(error: BaseException) -> None:
     """Raise the exception of a signal handler, if this error is one or was caused by one.
 
-    Call it first in an `except` block that ignores its error, tries again, or raises another one. It does not look for
-    exceptions from other threads, because an error of C code or of a future can look the same.
+    Call it first in an `except` block that ignores its error, tries again, or raises another one. The class of an error
+    says nothing, because a handler for SIGALRM often raises the TimeoutError that a socket raises too.
     """
     if (interrupt := find_interrupt(error)) is not None:
         raise interrupt from interrupt.__cause__  # The errors that wrapped it would only mislead.
@@ -43,11 +45,8 @@ def find_interrupt(error: BaseException) -> BaseException | None:
 
 def suspected_interrupt(error: BaseException) -> BaseException | None:
     """Return the cause of this error that may be an interrupt. It is one if the same work succeeds the next time."""
-    for one in _with_causes(error):
-        # pydantic keeps only the text of an exception that was raised while it wrote JSON.
-        if type(one).__name__ == "PydanticSerializationError" or _is_from_other_thread(one):
-            return one
-    return None
+    # pydantic keeps only the text of an exception that was raised while it wrote JSON.
+    return next((one for one in _with_causes(error) if type(one).__name__ == "PydanticSerializationError"), None)
 
 
 def _with_causes(error: BaseException | None) -> Iterator[BaseException]:
@@ -59,13 +58,18 @@ def _with_causes(error: BaseException | None) -> Iterator[BaseException]:
 
 
 def _is_from_handler(error: BaseException) -> bool:
+    return any(map(_was_called_for_signal, _frames_of_handlers(error)))
+
+
+def _frames_of_handlers(error: BaseException) -> list[FrameType]:
+    """Return the frames of its traceback whose function is set as a signal handler."""
     # Leave out the frames of rqfast. Most errors have no others, so they need no search. And reading the arguments of
     # the frame that has caught the error would put the two in a reference cycle.
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__) if not _is_own(frame)]
     if not frames:
-        return False
+        return []
     handlers = {_code_of(handler) for handler in map(signal.getsignal, _SIGNALS) if callable(handler)}
-    return any(frame.f_code in handlers or _takes_frame(frame) for frame in frames)
+    return [frame for frame in frames if frame.f_code in handlers]
 
 
 def _is_own(frame: FrameType) -> bool:
@@ -75,30 +79,12 @@ def _is_own(frame: FrameType) -> bool:
 def _code_of(handler: object) -> object:
     if isinstance(handler, partial):
         return _code_of(handler.func)
-    code = getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None)
-    # All functions with the same decorator share the code of its wrapper. `_takes_frame` recognizes those handlers.
-    return None if code is None or code.co_flags & inspect.CO_VARARGS else code
+    return getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None)
 
 
-def _takes_frame(frame: FrameType) -> bool:
-    """Recognize a handler that is wrapped or has removed itself. It gets the interrupted frame as an argument."""
-    names, more, _, values = inspect.getargvalues(frame)
+def _was_called_for_signal(handler: FrameType) -> bool:
+    """Tell a signal from an ordinary call of its handler. Python passes the frame that the handler has interrupted."""
+    names, more, _, values = inspect.getargvalues(handler)
     rest = values.get(more or "")
-    return any(type(one) is FrameType for one in (*map(values.get, names), *(rest if type(rest) is tuple else ())))
-
-
-def _is_from_other_thread(error: BaseException) -> bool:
-    """`PyThreadState_SetAsyncExc` takes only a class. It calls that without arguments, and no `raise` runs."""
-    trace = error.__traceback__
-    while trace is not None and trace.tb_next is not None:
-        trace = trace.tb_next
-    instruction = b"" if trace is None else trace.tb_frame.f_code.co_code[trace.tb_lasti : trace.tb_lasti + 1]
-    # The parser of aiohttp is compiled, so its errors have no `raise` either.
-    if dis.opmap["RAISE_VARARGS"] in instruction or type(error).__module__.startswith("aiohttp."):
-        return False
-    # The class may fill in a message by itself, as that of RQ does. Or it may need arguments.
-    try:
-        return len(error.args) == len(type(error)().args)
-    except Exception as failure:
-        raise_interrupt(failure)
-        return False
+    arguments = (*map(values.get, names), *(rest if type(rest) is tuple else ()))
+    return handler.f_back is not None and any(one is handler.f_back for one in arguments)

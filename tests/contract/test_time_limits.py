@@ -9,12 +9,14 @@ import json
 import pickle
 import signal
 import sqlite3
+import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from decimal import Decimal
 from enum import Enum, StrEnum
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -286,6 +288,43 @@ def test_an_error_under_the_decorator_of_a_signal_handler_is_no_interrupt(queue:
             queue.publish_many(("g", logged(int)(text)) for text in "12x")
     finally:
         signal.signal(signal.SIGTERM, before)
+
+
+def tenant_of(frame: Any) -> str:
+    return frame.f_globals["TENANT"]
+
+
+def reload_settings(number: int | None = None, frame: Any = None) -> None:
+    raise KeyError("TENANT")
+
+
+@pytest.mark.parametrize(
+    "fail",
+    [lambda: tenant_of(sys._getframe()), reload_settings, partial(reload_settings, signal.SIGTERM, None)],
+    ids=["takes a frame", "is a handler", "is a handler with arguments"],
+)
+def test_without_a_signal_an_error_is_no_interrupt(
+    fail: Callable[[], object], caplog: pytest.LogCaptureFixture
+) -> None:
+    class Audit(rqfast.Hooks):
+        def published(self, event: rqfast.Event) -> None:
+            fail()
+
+    before = signal.signal(signal.SIGTERM, reload_settings)
+    try:
+        with rqfast.connect(":memory:", hooks=[Audit()]) as queue:
+            assert queue.publish("g", 1) == 1
+            with pytest.raises(rqfast.PublishIncomplete, match="TENANT"):
+                queue.publish_many(("g", fail()) for _ in range(3))
+    finally:
+        signal.signal(signal.SIGTERM, before)
+    assert "hook Audit.published failed" in caplog.text
+
+
+def test_a_decorated_handler_is_recognized(queue: rqfast.Transport, limit: TimeLimit) -> None:
+    signal.signal(signal.SIGUSR1, lambda *arguments: limit.on_signal(*arguments))
+    with limit.reaches_caller():
+        queue.publish_many(("g", limit.expire(n)) for n in range(3))
 
 
 def handle_one(queue: rqfast.Transport) -> None:

@@ -145,11 +145,6 @@ def give_up_without_arguments(number: int, frame: object) -> None:
     raise aiohttp.ClientConnectionError("of the handler")
 
 
-def give_up_once(error: Exception, number: int, frame: object) -> None:
-    signal.signal(number, signal.SIG_IGN)
-    raise error
-
-
 class Deadline:
     def __call__(self, number: int, frame: object) -> None:
         del number, frame
@@ -159,7 +154,6 @@ class Deadline:
 HANDLERS = {
     "timeout": give_up,
     "aiohttp": give_up_without_arguments,
-    "reset": partial(give_up_once, ConnectionResetError(104, "of the handler")),
     "partial": partial(give_up_without_arguments),
     "object": Deadline(),
 }
@@ -188,10 +182,9 @@ class JobTimeout(Exception):
         super().__init__("the job took too long")
 
 
-@pytest.mark.parametrize("kind", [BrokenPipeError, JobTimeout])
-def test_nor_is_an_error_that_another_thread_raises_in_this_one(blocking: FaultyQueue, kind: type[Exception]) -> None:
-    """This does without `trials`. The error would be raised in its profiler, which looks like a signal handler."""
-    q, view = blocking, blocking.open()
+def test_nor_is_an_error_that_another_thread_raises_in_this_one(blocking: FaultyQueue) -> None:
+    """This does without `trials`, because the error would be raised in its profiler."""
+    q, view, kind = blocking, blocking.open(), JobTimeout
     arguments = ctypes.c_ulong(threading.get_ident()), ctypes.py_object(kind)
     for _ in range(MAX_TRIALS):
         prepared(q, view, LONE["publish"])

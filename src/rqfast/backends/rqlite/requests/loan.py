@@ -23,7 +23,7 @@ from typing import Any
 
 from ...._core import Atomic, Batch, Program, Reply, encode_program
 from ....call_future import cancel_tasks
-from ....interrupts import is_interrupt
+from ....interrupts import is_foreign
 from ...upkeep import Upkeep
 from ..http.client import EXECUTE
 from ..http.connector import KEEP_ALIVE
@@ -142,7 +142,7 @@ class LoneRequest:
         try:
             return self._send(on_late)
         except Exception as error:
-            if is_interrupt(error):
+            if is_foreign(error, ("aiohttp", "orjson", "gevent")):
                 raise
             # The loop reads a reply again by itself, and sends another copy after an error.
             self.post.outcome = self.post.outcome or error
