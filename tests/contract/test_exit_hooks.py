@@ -1,16 +1,16 @@
 """A program can publish while it exits, and its threads can outlive the main thread."""
 
-import json
 import os
-import socket
 
 import pytest
 
-from tests.support.backends import ENGINES
+import rqfast
+from tests.contract import exit_queues
+from tests.contract.exit_queues import run_on
 from tests.support.programs import run_program
-from tests.support.views import Queue, queue_name
 
 pytestmark = pytest.mark.slow
+queue = exit_queues.queue
 
 START = """
 import atexit, functools, json, logging.handlers, sys, threading
@@ -25,7 +25,6 @@ def send(queue, start=10):
     queue.publish("g", start)
     queue.publish_many(("g", n) for n in range(start + 1, start + 5))
     queue.publish_soon("g", start + 5).result()
-    assert queue.stats().messages == start + 6
     for n in range(start + 6, start + 10):
         queue.publish_soon("g", n)
 """
@@ -49,7 +48,6 @@ import asyncio
 async def hook():
     async with rqfast.connect_async(sys.argv[1], **json.loads(sys.argv[2])) as queue:
         await queue.publish_many(("g", n) for n in range(20))
-        assert (await queue.stats()).messages == 20
 atexit.register(lambda: asyncio.run(hook()))
 import rqfast
 """,
@@ -76,19 +74,8 @@ threading.Thread(target=lambda: (threading.main_thread().join(), send(shared(), 
 }
 
 
-@pytest.fixture(params=["embedded", pytest.param("one node", marks=pytest.mark.cluster), "hub on file"])
-def queue(request):
-    if request.param.startswith("hub") and not hasattr(socket, "AF_UNIX"):
-        pytest.skip("a hub needs Unix sockets")
-    found = Queue(request.param, "sync", ENGINES[request.param](request), queue_name())
-    found.open()
-    yield found
-    found.close()
-
-
 def run(queue, folder, text):
-    # With a name, the program needs a lookup.
-    return run_program(folder, START + text, queue.url.replace("127.0.0.1", "localhost"), json.dumps(queue.options))
+    return run_on(queue, folder, START + text)
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
@@ -105,9 +92,128 @@ def test_a_queue_that_the_user_has_closed_stays_closed(queue, tmp_path):
 def test_leases_that_a_hook_has_claimed_ahead_go_back(queue, tmp_path):
     view = queue.open()
     view.publish_many((f"g{n}", n) for n in range(5))
-    hook = "atexit.register(lambda: late.ack(late.claim(visibility=600))); late = connect(claim_ahead=5, ack_soon=True)"
+    hook = "late = connect(claim_ahead=5, ack_soon=True); atexit.register(lambda: late.ack(late.claim(visibility=600)))"
     assert run(queue, tmp_path, hook) == ([], [])
     assert [(lease.event, lease.attempts) for lease in view.claim_many(limit=9)] == [(n, 1) for n in range(1, 5)]
+
+
+CONSUMERS = {
+    "waiting claim": "shared().claim(wait=None, min_priority=4)",
+    "waiting claim_many": "shared().claim_many(wait=None, min_priority=4)",
+    "waiting async claim": "asyncio.run(wait())",
+    "claim_ahead": "other = connect(claim_ahead=5); other.ack(other.claim(None, 600)); late(); other.claim(None, 600)",
+    "async claim_ahead": "asyncio.run(ahead_async())",
+    "ack": "lease = shared().claim(); late(); shared().ack(lease)",
+    "dead_letter": "lease = shared().claim(); late(); shared().dead_letter(lease, 'the pool is closed')",
+    "purge": "late(); shared().purge(everything=True)",
+    "new queue": "late(); other = connect(); other.claim()",
+}
+DAEMON = """
+import asyncio
+is_ready, is_late = threading.Event(), threading.Event()
+atexit.register(lambda: (is_late.set(), thread.join()))
+import rqfast
+
+def late():
+    is_ready.set()
+    is_late.wait()
+
+def connect_async(**options):
+    return rqfast.connect_async(sys.argv[1], **json.loads(sys.argv[2]), **options)
+
+async def wait():
+    async with connect_async() as queue:
+        claim = queue.claim(wait=None, min_priority=4)
+        is_ready.set()
+        await claim
+
+async def ahead_async():
+    async with connect_async(claim_ahead=5) as queue:
+        await queue.ack(await queue.claim(visibility=600))
+        is_ready.set()
+        while not is_late.is_set():
+            await asyncio.sleep(0.01)
+        await queue.claim(visibility=600)
+
+def consume():
+    global other
+    try:
+        {consumer}
+    except rqfast.Closed:
+        print("Closed")
+
+shared()
+thread = threading.Thread(target=consume, daemon=True)
+thread.start()
+# Nothing shows that a blocking claim has begun to wait. It must fail in either case.
+is_ready.wait(0.3 if "shared().claim" in {consumer!r} and "wait=" in {consumer!r} else None)
+"""
+
+
+@pytest.mark.parametrize("consumer", CONSUMERS)
+def test_a_daemon_thread_can_only_publish_after_the_hook(queue, tmp_path, consumer):
+    view = queue.open()
+    view.publish_many((f"g{n}", n) for n in range(5))
+    assert run(queue, tmp_path, DAEMON.format(consumer=CONSUMERS[consumer])) == (["Closed"], [])
+    stats = view.stats()
+    assert (stats.messages, stats.dead) == (4 if "ahead" in consumer else 5, 0)
+    if "ahead" in consumer:
+        assert [lease.attempts for lease in view.claim_many(limit=9)] == [1] * 4
+
+
+WORKER = """
+is_running, is_late = threading.Event(), threading.Event()
+atexit.register(lambda: (is_late.set(), thread.join()))
+import rqfast
+worker = rqfast.Worker(sys.argv[1], **json.loads(sys.argv[2]))
+
+@worker.subscriber(concurrency=1, max_attempts=1, dead_letter=True)
+def handle(event):
+    print(event)
+    is_running.set()
+    is_late.wait()
+    return rqfast.Dead("the pool is closed")
+
+thread = threading.Thread(target=worker.run, daemon=True)
+thread.start()
+is_running.wait()
+"""
+
+
+def test_a_worker_in_a_daemon_thread_stops(queue, tmp_path):
+    view = queue.open()
+    view.publish_many((f"g{n}", n) for n in range(5))
+    handled, errors = run(queue, tmp_path, WORKER)
+    assert (handled, view.stats().messages, view.stats().dead) == (["0"], 5, 0)
+    assert not [line for line in errors if "Traceback" in line], errors
+
+
+COPY = """
+import atexit, shutil, sys
+atexit.register(shutil.copy, sys.argv[1].removeprefix("sqlite:///"), "saved.db")
+"""
+WRITERS = {
+    "before the hook": "send(shared(), 0); send(shared())",
+    "async": """
+import asyncio, rqfast
+async def main():
+    global queue
+    queue = await rqfast.connect_async(sys.argv[1], **json.loads(sys.argv[2]))
+    for n in range(20):
+        await queue.publish_soon("g", n)
+asyncio.run(main())
+""",
+    "hook before the import": PROGRAMS["hook before the import"],
+    "buffer of a log": PROGRAMS["buffer of a log"],
+}
+
+
+@pytest.mark.parametrize("queue", ["embedded", "hub on file"], indirect=True)
+@pytest.mark.parametrize("writer", WRITERS)
+def test_a_later_hook_copies_all_messages_without_the_log(queue, tmp_path, writer):
+    assert run_on(queue, tmp_path, COPY + START + WRITERS[writer]) == ([], [])
+    with rqfast.connect(tmp_path / "saved.db", queue=queue.options["queue"]) as saved:
+        assert [message.event for message in saved.peek("g", 100)] == list(range(20))
 
 
 OWN_SERVER = """

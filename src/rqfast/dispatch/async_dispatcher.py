@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import threading
 import time
 import weakref
 from asyncio import Future
@@ -25,15 +26,17 @@ from .._core import (
     start_timeout,
 )
 from ..arguments.options import TransportOptions, default_worker_id
+from ..backends import exiting
 from ..backends.base import Backend, Query, Rows
 from ..call_future import CallFuture, TaskFuture, cancel_on_any_loop
 from ..errors import Closed, Unavailable, WrongLoop
+from .async_ending import AsyncEnding
 from .batch_sender import BatchSender
 from .claims import notify
 from .claims.claim_ahead import ClaimAhead
 from .claims.claim_steps import ClaimSteps
 from .claims.loop_claims import LoopClaims
-from .producers.outgoing import Outgoing, log_unreported
+from .producers.outgoing import Outgoing
 from .producers.publish_many import LINGER
 from .producers.publish_soon_async import TaskOutgoing
 
@@ -56,13 +59,17 @@ class Dispatcher:
 
     def __init__(self, backend: Backend, options: TransportOptions, outgoing: Outgoing | None = None) -> None:
         self.timeout: float = backend.timeout
-        self._backend = backend
+        self._backend, self._options = backend, options
+        self._ending: AsyncEnding | None = None
+        self._stopping: asyncio.Task[None] | None = None
         self.download_since: Callable[[float], float] = backend.download_since
         steps = ClaimSteps(
             backend.statements, backend.clock, backend.prepare_statement, options.max_poll, backend.is_replicated
         )
         name = f"{backend.location} queue={options.queue!r}"
-        self.outgoing: Outgoing = outgoing or TaskOutgoing(options, backend.outage_timeout, name, self._launch)
+        self.outgoing: Outgoing = outgoing or TaskOutgoing(
+            options, backend.outage_timeout, name, self._launch, self._watch_end
+        )
         self._batcher = Batcher(
             options.max_batch, backend.max_request_size, overlaps=backend.overlaps, streams=self.outgoing.streams
         )
@@ -90,10 +97,6 @@ class Dispatcher:
         # keep that connection's task and socket alive.
         self._finalizer = weakref.finalize(self, backend.hub.close_soon)
         self._finalizer.atexit = False
-        if outgoing is None:
-            # An async transport cannot be closed at the end of the program, because its loop no longer runs. Log the
-            # calls in the background that were left, so that they are not lost in silence.
-            self._report = weakref.finalize(self, log_unreported, self.outgoing.streams, name, os.getpid())
 
     @property
     def closed(self) -> bool:
@@ -121,6 +124,7 @@ class Dispatcher:
         if self.sender.loop is None:
             self._pid = os.getpid()
             self.sender.bind(loop)
+            exiting.watch(self)
         elif self.sender.loop is not loop:
             raise WrongLoop(
                 "this transport belongs to the event loop it was first used on; open another one on this loop. If its "
@@ -146,8 +150,10 @@ class Dispatcher:
 
     def submit(self, operation: Operation[R], transaction: Transaction | None = None) -> CallFuture[R]:
         """Run one operation, or the transaction that contains it."""
-        future = operation.future = self.new_future()
         call = operation if transaction is None else transaction
+        if exiting.has_begun:
+            exiting.refuse_outcome(call)
+        future = operation.future = self.new_future()
         start_timeout(call, time.monotonic(), self.timeout)
         self.start(call)
         return future
@@ -155,6 +161,7 @@ class Dispatcher:
     def operate(self, operation: Operation[R]) -> CallFuture[R]:
         """Run an operating call of the user, such as `purge`, after the claims that were made before it."""
         self.check_loop()
+        exiting.refuse()
         self.claims.waiting.send_new()
         return self.submit(operation)
 
@@ -188,6 +195,9 @@ class Dispatcher:
         if not operations:
             future.set_result([])
             return future
+        if exiting.has_begun:
+            for operation in operations:
+                exiting.refuse_outcome(operation)
         deadline = time.monotonic() + self.timeout
         collect_results(future, operations, deadline)
         if transaction is None:
@@ -250,6 +260,32 @@ class Dispatcher:
 
     # -- closing --------------------------------------------------------------------------------------------
 
+    def _watch_end(self) -> None:
+        assert isinstance(self.outgoing, TaskOutgoing)
+        self._ending = AsyncEnding(self.sender, self._batcher, self.outgoing, self._backend, self._successor)
+
+    def _successor(self, backend: Backend) -> Dispatcher:
+        return Dispatcher(backend, self._options, self.outgoing)
+
+    def on_exit(self) -> None:
+        """Fail all claims, and return the leases that no caller has got. Call it outside the loop."""
+        loop, is_done = self.sender.loop, threading.Event()
+
+        def start() -> None:
+            self._stopping = asyncio.ensure_future(self._stop_claims())
+            self._stopping.add_done_callback(lambda _: is_done.set())
+
+        if loop is not None and self._pid == os.getpid() and not self.closed:
+            self.call_soon(start)
+            if loop.is_running():
+                is_done.wait(exiting.RETURN_TIMEOUT)
+
+    async def _stop_claims(self) -> None:
+        self.sender.reject_claims(exiting.refusal())
+        await self.claims.waiting.close()
+        await self.claim_ahead.close()
+        await self.claim_ahead.wait_for_unclaims()
+
     async def close(self, timeout: float = DRAIN_TIMEOUT) -> None:
         """Finish what was started, then close the backend.
 
@@ -257,6 +293,7 @@ class Dispatcher:
         """
         self.sender.closed = True
         self.submitter.shut()
+        exiting.forget(self)
         if self.sender.loop not in (None, asyncio.get_running_loop()) and self._pid != os.getpid():
             # After a fork, the calls, leases and sockets belong to the parent.
             return
@@ -280,3 +317,5 @@ class Dispatcher:
         finally:
             self.outgoing.update()
         self._finalizer.detach()
+        if self._ending is not None:
+            self._ending.end()

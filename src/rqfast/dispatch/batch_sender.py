@@ -7,6 +7,7 @@ next batch fills meanwhile.
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
 import math
 import time
@@ -22,6 +23,7 @@ from .._core import (
     Operation,
     Reply,
     ReplySummary,
+    Settlement,
     Submitter,
     hold_worker_claims,
     one_per_run,
@@ -97,6 +99,9 @@ class BatchSender:
         # The batches that were in flight when a reply brought leases that were half over. Their own leases may end
         # before they arrive. So no new batch is sent meanwhile, because its claims would take the same messages again.
         self._stale_batches: set[Batch] = set()
+        # The batches in flight whose task other code has cancelled, as `asyncio.run` does with all tasks at its end.
+        # Nothing new is sent until their outcomes are known.
+        self._interrupted: set[Batch] = set()
         self._cleanup_priority: int | None = None
         self._upkeep: asyncio.Task[None] | None = None
         self.closed: bool = False
@@ -130,7 +135,11 @@ class BatchSender:
     def _on_opened(self, task: asyncio.Task[None]) -> None:
         self._opening = None
         if task.cancelled():
-            self._reject(self._batcher.drain(), Closed("the transport was closed while it was opening"))
+            keeps_streams = not self.closed and bool(self._streams.active)
+            removed = self._drain_unless(lambda operation: keeps_streams and operation.has_stream)
+            self._reject(removed, Closed("the transport was closed while it was opening"))
+            if keeps_streams:
+                task.get_loop().call_later(RETRY_DELAY, self.send_next)
             return
         error = task.exception()
         if error is None:
@@ -174,6 +183,9 @@ class BatchSender:
         if not self.is_open:
             self._begin_to_open()
             return None
+        if self._interrupted:
+            self._resume_interrupted()
+            return None
         if not self._batcher.waiting() or (self._in_flight and not self._has_room()):
             return None
         self._batcher.max_size = self._backend.max_request_size
@@ -212,7 +224,7 @@ class BatchSender:
     async def _send_batches(self, batch: Batch | None) -> None:
         """Send this batch and those that follow at once, so that a loop of calls needs only one task."""
         task = asyncio.current_task()
-        if batch not in self._in_flight:
+        if batch not in self._in_flight or batch in self._interrupted:
             # An eager task factory runs this coroutine inside `create_task` (CPython 3.12, Lib/asyncio/tasks.py,
             # `Task.__init__`). Let `_begin` record the batch first, or the lookup below would fail.
             await asyncio.sleep(0)
@@ -234,18 +246,12 @@ class BatchSender:
 
     async def _run_batch(self, lane: Lane, batch: Batch) -> None:
         """Send a batch and give its operations their results."""
-        must_pause, began = False, time.monotonic()
+        must_pause, is_kept, began = False, False, time.monotonic()
         try:
             self._add_upkeep(batch)
             reply = await self._send_until_decided(lane, batch)
             self._batcher.max_size = self._backend.max_request_size
-            if reply is None:
-                self._on_not_applied(batch)
-            else:
-                self._outgoing.on_progress()
-                with self.futures:
-                    summary = self._backend.resolve(batch, reply)
-                self.after_commit(batch, summary)
+            self._on_reply(batch, reply)
         except Unavailable as error:
             if not self._batcher.make_room(batch, error):
                 self.deadlines.failed_at = time.monotonic()
@@ -260,25 +266,44 @@ class BatchSender:
             wrapped = OutcomeUnknown(f"this call failed in an unexpected way, and may have taken effect: {error!r}")
             wrapped.__cause__ = error
             batch.reject(wrapped)
-        except BaseException:
-            # Cancelled, or interrupted by a signal handler. Fail the callers, or they would wait forever.
-            batch.reject(self._closed_error(lane))
+        except BaseException as error:
+            is_kept = self._on_interrupt(lane, batch, error)
             raise
         finally:
-            self._finish(batch)
+            if not is_kept:
+                self._finish(batch)
         if must_pause:
             await asyncio.sleep(RETRY_DELAY)
+
+    def _on_reply(self, batch: Batch, reply: Reply | None) -> None:
+        if reply is None:
+            self._on_not_applied(batch)
+            return
+        self._outgoing.on_progress()
+        with self.futures:
+            summary = self._backend.resolve(batch, reply)
+        self.after_commit(batch, summary)
+
+    def _on_interrupt(self, lane: Lane, batch: Batch, error: BaseException) -> bool:
+        """Handle a cancellation or the exception of a signal handler. Return True if the batch stays in flight."""
+        # Nobody would repeat the calls in the background.
+        if isinstance(error, asyncio.CancelledError) and batch.stream_calls and not self.closed:
+            self._interrupted.add(batch)
+            return True
+        # Fail the callers, or they would wait forever.
+        batch.reject(self._closed_error(lane))
+        return False
 
     def _add_upkeep(self, batch: Batch) -> None:
         if not self.closed and self._backend.begin_upkeep() and (self._upkeep is None or self._upkeep.done()):
             self._upkeep = asyncio.ensure_future(self._maintain())
-        if self._cleanup_priority is not None:
+        if self._cleanup_priority is not None and batch not in self._interrupted:
             batch.cleanup_priority, self._cleanup_priority = self._cleanup_priority, None
 
     async def _send_until_decided(self, lane: Lane, batch: Batch) -> Reply | None:
         while True:
             try:
-                return await lane.send(batch)
+                return await (self._backend.recover(lane, batch) if batch in self._interrupted else lane.send(batch))
             except Undecided as error:
                 self._outgoing.keep_waiting(
                     self._batcher, batch, OutcomeUnknown(str(error)), self.deadlines.not_sent_error()
@@ -306,6 +331,7 @@ class BatchSender:
     def _finish(self, batch: Batch) -> None:
         self._batcher.finish(batch)
         self._stale_batches.discard(batch)
+        self._interrupted.discard(batch)
         self._in_flight.pop(batch)[0].end()
         if self._pause_timer is not None:
             self._pause_timer.cancel()
@@ -399,11 +425,27 @@ class BatchSender:
 
     def _take_back_unstarted(self) -> None:
         """Free the lanes whose task was cancelled before it could start."""
-        for batch, (_, task) in list(self._in_flight.items()):
-            if task.done():
+        for batch, (lane, task) in list(self._in_flight.items()):
+            if task.done() and batch not in self._interrupted:
                 self._batcher.put_back(batch)
                 self._finish(batch)
                 self.schedule()
+            elif task.done() and self.stopped:
+                batch.reject(self._closed_error(lane))
+                self._finish(batch)
+        if self._interrupted:
+            self._resume_interrupted()
+
+    def _resume_interrupted(self) -> None:
+        """Give the first batch in flight a new task, if it needs one. Outcomes must be reported in their order."""
+        batch, (lane, task) = next(iter(self._in_flight.items()))
+        if batch in self._interrupted and task.done():
+            self._in_flight[batch] = lane, asyncio.create_task(self._send_batches(batch), name="rqfast: lane")
+
+    def resume(self) -> None:
+        """Continue at once after other code has cancelled the tasks of the loop."""
+        self._take_back_unstarted()
+        self.send_next()
 
     def _reject(self, operations: Sequence[Operation], error: RqfastError) -> None:
         for operation in operations:
@@ -418,7 +460,25 @@ class BatchSender:
         self._outgoing.abort()
         self._batcher.drain()
         self._in_flight.clear()
+        self._interrupted.clear()
         self._streams.advance()
+
+    def hand_over(self) -> list[tuple[Batch, Lane]]:
+        """Stop for good, because the loop never runs again. Return the batches in flight, in their order."""
+        self.closed = self.stopped = True
+        for _, task in self._in_flight.values():
+            # The calls of these tasks are not lost, so Python need not warn of them.
+            work: Any = task.get_coro()
+            task._log_destroy_pending = False  # type: ignore[attr-defined]
+            if inspect.getcoroutinestate(work) == inspect.CORO_CREATED:
+                work.close()
+        return [(batch, lane) for batch, (lane, _) in self._in_flight.items()]
+
+    def reject_claims(self, error: RqfastError) -> None:
+        """Fail the claims that are in flight or wait for a request."""
+        for batch in self._in_flight:
+            batch.reject_claims(error)
+        self._reject(self._drain_unless(lambda operation: not _has_claim(operation)), error)
 
     async def drain(self, timeout: float) -> None:
         """Send what was started, for `timeout` seconds or while streams make progress. Fail the rest."""
@@ -435,7 +495,7 @@ class BatchSender:
             if not self._batcher.waiting():
                 self._opening.cancel()
         while self._must_drain():
-            tasks: list[asyncio.Task[Any]] = [task for _, task in self._in_flight.values()]
+            tasks: list[asyncio.Task[Any]] = [task for _, task in self._in_flight.values() if not task.done()]
             tasks += self._claims.tasks
             if self._opening is not None:
                 tasks.append(self._opening)
@@ -473,3 +533,7 @@ class BatchSender:
             else:
                 removed.append(operation)
         return removed
+
+
+def _has_claim(operation: Operation) -> bool:
+    return isinstance(operation, Claim) or (isinstance(operation, Settlement) and operation.next_claim is not None)

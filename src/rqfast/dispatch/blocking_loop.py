@@ -25,6 +25,7 @@ from .._core import (
     start_timeout,
 )
 from ..arguments.options import TransportOptions
+from ..backends import exiting
 from ..backends.base import Backend, Query
 from ..backends.clock import QueueClock
 from ..backends.locks import NonReentrantLock
@@ -191,6 +192,8 @@ class BlockingLoopDispatcher:
         slot = operation.future = new_slot()
         start_timeout(call, time.monotonic(), self.timeout)
         self.check_thread()
+        if exiting.has_begun:
+            exiting.refuse_outcome(call)
         result: R
         if not self._inbound and self._short_way.run(call, slot):
             result = slot.result()
@@ -201,6 +204,9 @@ class BlockingLoopDispatcher:
 
     def start(self, calls: Sequence[Operation]) -> None:
         self.check_thread()
+        if exiting.has_begun:
+            for call in calls:
+                exiting.refuse_outcome(call)
         if calls:
             self._run_on_loop(self._dispatcher.submitter.start_all, calls, calls)
 
@@ -259,6 +265,8 @@ class BlockingLoopDispatcher:
     def claim(self, call: Claim, acks: list[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
         """Claim messages. See `LoopClaims.claim`."""
         self.check_thread()
+        if exiting.has_begun:
+            raise exiting.refusal()
         claims, slot = self._dispatcher.claims, new_slot()
         call.future = slot
         claim = ThreadClaim(claims, call, slot, None if on_lost is None else [])
@@ -274,6 +282,8 @@ class BlockingLoopDispatcher:
                 self._thread.wait(slot)
             if not self._claiming.pop(claim, False):
                 raise Closed(CLOSED)
+            if exiting.has_begun:
+                raise exiting.refusal()
         except BaseException:
             slot.abandon()
             self._thread.call_soon(claim.drop)

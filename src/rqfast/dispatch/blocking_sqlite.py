@@ -31,6 +31,7 @@ from .._core import (
     unclaim,
 )
 from ..arguments.options import TransportOptions
+from ..backends import exiting
 from ..backends.base import Query
 from ..backends.clock import QueueClock
 from ..backends.locks import NonReentrantLock
@@ -85,6 +86,7 @@ class BlockingSqliteDispatcher:
         self.closed: bool = False
         self.restart()
         notify.subscribe(self.key, self.stir)
+        exiting.watch(self)
 
     def restart(self) -> None:
         """Reset locks and calls. A child must not run its parent's calls."""
@@ -117,6 +119,9 @@ class BlockingSqliteDispatcher:
         self._write_lock.refuse_nested()
         if self.closed:
             raise Closed("this transport was closed")
+        if exiting.has_begun:
+            for call in calls:
+                exiting.refuse_outcome(call)
         self._arrived.extend(calls)
 
     def start_soon(self, call: Operation) -> PublishFuture:
@@ -343,6 +348,7 @@ class BlockingSqliteDispatcher:
         step = steps.first(call)
         while step is not Next.FINISH:
             seen = self._sleeping.notifications
+            exiting.refuse()
             try:
                 self._prepare(call)
                 if step is Next.POLL:
@@ -434,6 +440,8 @@ class BlockingSqliteDispatcher:
             self.wait(slot)
             if failure is not None:
                 raise accurate_error(failure, [None])
+            if exiting.has_begun:
+                raise exiting.refusal()
             leases = slot.leases()
             return self._extend(call, leases) if leases and leases[0].remaining() < call.visibility / 2 else leases
         except BaseException as error:
@@ -480,6 +488,12 @@ class BlockingSqliteDispatcher:
         self._steps.policy.stirred()
         self._sleeping.wake()
 
+    def on_exit(self) -> None:
+        """End the claims that wait, and return the leases of `claim_ahead`."""
+        self._claim_ahead.close()
+        self.stir()
+        self._claim_ahead.wait_for_unclaims(exiting.RETURN_TIMEOUT)
+
     def close(self) -> None:
         """Finish queued calls, then close the database."""
         self._write_lock.refuse_nested()
@@ -493,6 +507,7 @@ class BlockingSqliteDispatcher:
         finally:
             self._runner.stop()
         notify.unsubscribe(self.key, self.stir)
+        exiting.forget(self)
 
     def close_soon(self) -> None:
         """Finish the calls in the background, then end the thread and close the files. Do not wait for it."""

@@ -17,6 +17,7 @@ from .._core import EXTEND, Claim, Lease, Settlement, Stream, Transaction
 from ..arguments import validation
 from ..arguments.options import TransportOptions
 from ..arguments.schedules import Rule
+from ..backends import exiting
 from ..backends.base import Backend, Query
 from ..call_future import CallFuture, NotedFuture, TaskFuture, marked_as_coroutine_functions, wait_until_done
 from ..dispatch.async_dispatcher import Dispatcher
@@ -109,6 +110,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         return transport
 
     def _read(self, query: Query[R] | Job[R]) -> CallFuture[R]:
+        exiting.refuse()
         if not isinstance(query, Query):
             return self._dispatcher.run(run_job_async, query, self._dispatcher.query)
         return self._dispatcher.run(self._dispatcher.query, query)
@@ -318,6 +320,8 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         `asyncio.shield` and finished tasks keep the result. If you cancel those, the message waits for its lease to
         end.
         """
+        if exiting.has_begun:
+            raise exiting.refusal()
         options = self._operations.claim_options(min_priority, group_id, prefix)
         if self._options.claim_ahead > 1 and group_id is None:
             call = self._operations.claim(worker_id, visibility, 1, options, wait, wants_list=False)
@@ -397,6 +401,8 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         self, lease: Lease[Any], *, publish: Iterable[PublishItem] = (), with_statements: Iterable[Sequence[Any]] = ()
     ) -> CallFuture[None]:
         """See `Transport.ack`."""
+        if exiting.has_begun:
+            raise exiting.refusal()
         if self._options.ack_soon and not publish and not with_statements:
             return self._outgoing.start(self._operations.ack(lease), self._dispatcher.new_future())
         if not publish and not with_statements and self._on_lost is None:

@@ -13,7 +13,7 @@ from ..arguments.options import TransportOptions, reject_unknown_options
 from ..backends.base import Backend
 from ..hooks import Hooks, HookSet, validate_hooks
 from ..texts.redaction import redact_options, redact_url
-from . import rqlite, sqlite
+from . import ending, rqlite, sqlite
 from .aio import AsyncTransport, PendingConnection
 from .publish_hooks import PublishHooks
 from .rqlite import AsyncRqliteTransport, RqliteTransport
@@ -28,6 +28,8 @@ _OF_SQLITE = frozenset(sqlite.SQLITE_OPTIONS)
 TRANSPORT_OPTIONS: frozenset[str] = _OF_RQLITE | _OF_SQLITE | {*TransportOptions.__dataclass_fields__}
 
 Q = TypeVar("Q", bound=Transport[Any] | AsyncTransport[Any])
+
+ending.register()
 
 
 def connect(

@@ -11,7 +11,6 @@ from ..arguments import validation
 from ..arguments.database_url import DISCOVER_VARIABLE, TRIM_LOG_VARIABLE, is_on, parse_nodes
 from ..arguments.options import TransportOptions, split_options
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
-from ..dispatch.threads.exit_hooks import at_exit
 from ..encoding.process_bound import ProcessBound
 from ..errors import ConfigError, Unavailable
 from ..interrupts import raise_interrupt
@@ -28,17 +27,16 @@ RQLITE_OPTIONS: dict[str, Any] = {"auth": None, "ssl": None, "discover": True, "
 _open: weakref.WeakSet[RqliteTransport[Any]] = weakref.WeakSet()
 
 
-def _finish_all() -> None:
+def finish_all() -> None:
+    """Wait for the calls in the background of all blocking queues."""
     for transport in list(_open):
         transport._dispatcher.outgoing.finish_at_exit()
 
 
-def _close_all() -> None:
+def close_all() -> None:
+    """Close all blocking queues."""
     for transport in list(_open):
         transport._close().log_unreported()
-
-
-at_exit(_finish_all, _close_all)
 
 
 class RqliteTransport(Transport[T], ProcessBound, Generic[T]):

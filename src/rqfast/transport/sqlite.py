@@ -16,7 +16,6 @@ from ..backends.sqlite.backend import SqliteBackend
 from ..backends.sqlite.database import SYNCHRONOUS, SqliteDatabase
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
-from ..dispatch.threads.exit_hooks import at_exit
 from ..encoding.process_bound import ProcessBound
 from ..errors import ConfigError, RqfastError
 from ..texts.redaction import redact_url
@@ -47,21 +46,20 @@ def _close_dropped(reference: weakref.ref[BlockingSqliteDispatcher]) -> None:
         dispatcher.close_soon()
 
 
-def _finish_all() -> None:
+def finish_all() -> None:
+    """Wait for the calls in the background of all blocking queues."""
     for dispatcher in list(_open):
         dispatcher.outgoing.finish_at_exit()
 
 
-def _close_all() -> None:
+def close_all() -> None:
+    """Close all blocking queues."""
     for dispatcher in list(_open):
         try:
             dispatcher.close()
         except RqfastError as error:
             log.error("%s: %s", dispatcher.name, error)
         dispatcher.outgoing.log_unreported()
-
-
-at_exit(_finish_all, _close_all)
 
 
 class SqliteTransport(Transport[T], ProcessBound, Generic[T]):

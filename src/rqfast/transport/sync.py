@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import Any, Generic, Literal, Self, overload
 
 from .._core import (
+    AdminOperation,
     Claim,
     Lease,
     Operation,
@@ -27,6 +28,7 @@ from .._core import (
 from ..arguments import validation
 from ..arguments.options import TransportOptions
 from ..arguments.schedules import Rule
+from ..backends import exiting
 from ..backends.base import Query
 from ..dispatch.blocking_loop import BlockingLoopDispatcher
 from ..dispatch.blocking_sqlite import BlockingSqliteDispatcher
@@ -95,6 +97,8 @@ class Transport(Generic[T], metaclass=TransportType):
 
     def _run(self, operation: Operation[R], transaction: Transaction | None = None) -> R:
         """Run one operation, or the transaction that contains it."""
+        if isinstance(operation, AdminOperation):
+            exiting.refuse()
         return self._dispatcher.run(operation, transaction)
 
     def _submit_all(self, operations: list[Any], transaction: Transaction | None = None) -> ResultSlot:
@@ -112,6 +116,7 @@ class Transport(Generic[T], metaclass=TransportType):
         return slot
 
     def _read(self, query: Query[R] | Job[R]) -> R:
+        exiting.refuse()
         return self._dispatcher.query(query) if isinstance(query, Query) else run_job(query, self._dispatcher.query)
 
     # -- publishing ---------------------------------------------------------------------------------------
@@ -252,7 +257,11 @@ class Transport(Generic[T], metaclass=TransportType):
             call = self._operations.publish(
                 group_id, event, priority, delay, rank, headers, dedup_id, key, if_waiting, expires
             )
-            return sending.follow(self._dispatcher.start_soon(call))
+            future = sending.follow(self._dispatcher.start_soon(call))
+        if exiting.has_begun and not self._dispatcher.is_replicated:
+            # The next exit hook may copy the file.
+            self._dispatcher.outgoing.wait_at_exit(future, self._dispatcher.check_thread)
+        return future
 
     def flush(self) -> None:
         """Wait until all calls in the background are committed: those of `publish_soon`, and `ack` with `ack_soon`.
@@ -383,7 +392,8 @@ class Transport(Generic[T], metaclass=TransportType):
         return feed
 
     def _publish_rows(self, feed: RowFeed, rows: Iterable[PublishItem]) -> array[int]:
-        return publish_rows(feed, rows, self._dispatcher.run_steps, self._read, lambda touch: self._run(touch, touch))
+        dispatcher = self._dispatcher
+        return publish_rows(feed, rows, dispatcher.run_steps, dispatcher.query, lambda touch: self._run(touch, touch))
 
     # -- claiming -----------------------------------------------------------------------------------------
 
@@ -420,6 +430,8 @@ class Transport(Generic[T], metaclass=TransportType):
         return leases[0] if leases else None
 
     def _claim_ahead(self, call: Claim, ack: Lease[Any] | None) -> Lease[T] | None:
+        if exiting.has_begun:
+            raise exiting.refusal()
         if ack is not None:
             self.ack(ack)
         try:

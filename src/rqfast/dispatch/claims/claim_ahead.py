@@ -257,6 +257,11 @@ class ClaimAhead:
         self._held.return_all()
         self._start_unclaims()
 
+    async def wait_for_unclaims(self) -> None:
+        """Wait until the leases are back in the queue."""
+        if self._unclaimed is not None:
+            await asyncio.wait((self._unclaimed,))
+
 
 class BlockingClaimAhead:
     """Claims ahead from a SQLite file, in the calling thread. Another thread returns the leases that nobody takes.
@@ -324,3 +329,9 @@ class BlockingClaimAhead:
         self.is_closed = True
         self._wake.put(None)
         self._held.return_all()
+
+    def wait_for_unclaims(self, seconds: float) -> None:
+        """Wait until the leases are back in the queue, for at most this long."""
+        end = time.monotonic() + seconds
+        while (unclaimed := self._unclaimed) is not None and not unclaimed.done() and time.monotonic() < end:
+            time.sleep(CHECK_INTERVAL / 100)

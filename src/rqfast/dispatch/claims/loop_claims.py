@@ -24,6 +24,7 @@ from ..._core import (
     stop_wait,
     unclaim,
 )
+from ...backends import exiting
 from ...backends.base import Backend
 from ...errors import Closed, LeaseLost, Unavailable
 from ..combined_results import OnLost, accurate_error, first_failure
@@ -70,6 +71,8 @@ class LoopClaims:
 
     def submit(self, claim: Claim, ack: Settlement | None = None) -> ClaimFuture:
         """Run a claim, and the acknowledgement that commits with it. It may wait for a message."""
+        if exiting.has_begun:
+            raise exiting.refusal()
         future = self._submitter.new_future()
         claimed = ClaimFuture(future, self.unclaim_soon)
         claim.wait_for(future, claimed)

@@ -22,6 +22,7 @@ from ..._core import (
     stop_wait,
     suspend_timeout,
 )
+from ...backends import exiting
 from ...backends.base import Backend, Query
 from ...call_future import cancel_tasks
 from ...errors import Closed, RqfastError
@@ -143,6 +144,9 @@ class WaitingClaims:
             self._indexes.choose(claim)
 
     def _add(self, claim: Claim) -> None:
+        if exiting.has_begun:
+            claim.reject(exiting.refusal())
+            return
         self._claims.append(claim)
         if self._task is None:
             self._loop = asyncio.get_running_loop()
@@ -224,7 +228,7 @@ class WaitingClaims:
             self._task = None
             # Claims are left if other code has cancelled this task, such as a test that cancels all tasks. Let `_add`
             # start a new task, or they would wait forever.
-            if self._claims and not self._calls.closed:
+            if self._claims and not (self._calls.closed or exiting.has_begun):
                 self._add(self._claims.pop())
 
     async def _poll(self) -> None:

@@ -16,8 +16,10 @@ from typing import Any
 
 from ..._core import DeferredResult, Operation, Publish, Stream
 from ...arguments.options import TransportOptions
+from ...backends import exiting
 from ...backends.locks import Sleepers, release_held
-from ...errors import LeaseLost, OutcomeUnknown, Unavailable
+from ...errors import LeaseLost, OutcomeUnknown, RqfastError, Unavailable
+from ...interrupts import raise_interrupt
 from .child_exit import finish_before_exit
 from .outgoing import Outgoing, WaitUntil, log_unreported
 from .waiters import Links
@@ -75,6 +77,8 @@ class ThreadOutgoing(Outgoing):
             launch: passes it to the batcher.
             check: raises an error if this thread cannot wait.
         """
+        if exiting.has_begun:
+            exiting.refuse_outcome(call)
         stream, streams = self.own_stream(), self.streams
         if not streams.has_room:
             check()
@@ -124,6 +128,23 @@ class ThreadOutgoing(Outgoing):
         if isinstance(self.streams.failures.error, Unavailable | OutcomeUnknown):
             self.stalled_at_exit = time.monotonic() - began
         self.log_unreported()
+
+    def finish_in_child(self) -> None:
+        """See `Producer`."""
+        self.run(self.finish())
+        self.log_unreported()
+
+    def wait_at_exit(self, future: futures.Future[Any], check: Callable[[], None]) -> None:
+        """Wait for a call that an exit hook has made, unless the database does not answer or `check` forbids it."""
+        try:
+            check()
+        except RqfastError as error:
+            raise_interrupt(error)
+        else:
+            self.sleep(WaitUntil(lambda: future.done() or self._has_stalled(), self.timeout))
+
+    def _has_stalled(self) -> bool:
+        return self.stalled_at_exit > 0 or time.monotonic() - self.stalled_since >= self.timeout
 
     def check_process(self) -> None:
         if self.pid != os.getpid():

@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import closing
 from copy import copy
+from operator import attrgetter
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -123,13 +124,20 @@ class TaskOutgoing(Outgoing):
 
     Args:
         launch: passes an operation to the batcher.
+        on_use: is called in the loop, before the first call in the background starts.
     """
 
     def __init__(
-        self, options: TransportOptions, timeout: float, name: str, launch: Callable[[Operation], None]
+        self,
+        options: TransportOptions,
+        timeout: float,
+        name: str,
+        launch: Callable[[Operation], None],
+        on_use: Callable[[], None],
     ) -> None:
         super().__init__(options, timeout, name)
         self._launch = launch
+        self._on_use: Callable[[], None] | None = on_use
         self._tasks: WeakKeyDictionary[asyncio.Task[Any], Stream] = WeakKeyDictionary()
         self._queued: deque[Queued] = deque()
         self._sleepers: dict[asyncio.Future[None], Callable[[], bool]] = {}
@@ -156,6 +164,9 @@ class TaskOutgoing(Outgoing):
         """
         stream, loop = self.own_stream(), room.get_loop()
         stream.check(call)
+        if self._on_use is not None:
+            self._on_use()
+            self._on_use = None
         if self.streams.has_room and not self._queued:
             self._begin(call, stream, room, loop)
             self._launch(call)
@@ -203,6 +214,23 @@ class TaskOutgoing(Outgoing):
                 call.reject(copy(error))
         self.streams.advance()
 
+    def move_to_running_loop(self) -> list[Operation]:
+        """Forget the callers on a loop that has ended. Return the calls in the background that have no result."""
+        loop = asyncio.get_running_loop()
+        calls = []
+        for stream in self._background():
+            for call in stream.unfinished():
+                self.attach_future(call, stream, loop)
+                calls.append(call)
+        for call, stream, room, _ in self._queued:
+            if not room.done():
+                self._begin(call, stream, None, loop)
+                calls.append(call)
+        self._queued.clear()
+        self._waits.clear()
+        self._sleepers = {}
+        return sorted(calls, key=attrgetter("made"))
+
     def refuse_queued(self) -> None:
         """Fail the calls that wait for room, because the transport closes."""
         self._fail_queued(Closed("this transport was closed"))
@@ -229,7 +257,7 @@ class TaskOutgoing(Outgoing):
         except TimeoutError as error:
             raise_interrupt(error)
         finally:
-            del self._sleepers[woken]
+            self._sleepers.pop(woken, None)
 
     def update(self) -> None:
         self._is_update_due = False

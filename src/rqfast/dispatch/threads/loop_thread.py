@@ -14,7 +14,6 @@ from ..._core import BlockingResult
 from ...backends.threads import start_thread
 from ...errors import Closed
 from ...interrupts import raise_interrupt
-from .exit_hooks import at_exit
 from .greenlets import own_loop
 
 STOP_TIMEOUT, TIDY_TIMEOUT = 5.0, 0.2
@@ -25,12 +24,10 @@ log: logging.Logger = logging.getLogger("rqfast")
 _ending: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 
 
-def _wait_for_dropped() -> None:
+def wait_for_dropped() -> None:
+    """Wait until the transports that were dropped have closed."""
     for thread in list(_ending):
         thread.join()
-
-
-at_exit(_wait_for_dropped, _wait_for_dropped)
 
 
 def new_slot() -> BlockingResult:
