@@ -32,7 +32,13 @@ ENDS = {
 @pytest.mark.parametrize("is_applied", [True, False], ids=["applied", "late"])
 def test_the_reply_never_reaches_its_loop(blocking, tmp_path, end, is_applied):
     q = blocking
-    command = [sys.executable, "-c", PROGRAM + ENDS[end], q.url, json.dumps({"queue": q.options["queue"], "timeout": SECONDS})]
+    command = [
+        sys.executable,
+        "-c",
+        PROGRAM + ENDS[end],
+        q.url,
+        json.dumps({"queue": q.options["queue"], "timeout": SECONDS}),
+    ]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     with subprocess.Popen(command, env=environment(tmp_path), text=True, **pipes) as program:
         try:

@@ -50,6 +50,12 @@ async def main():
     wait_for_outage(); publish(queue); await asyncio.sleep(0.01)
 asyncio.run(main())
 """,
+    "stopped loop": """
+async def main():
+    queue = await rqfast.connect_async(URL, **OPTIONS)
+    wait_for_outage(); publish(queue); await asyncio.sleep(0.01)
+asyncio.new_event_loop().run_until_complete(main())
+""",
     "child": """
 def child():
     queue = rqfast.connect(URL, **OPTIONS)
@@ -295,7 +301,8 @@ def test_the_first_line_of_a_resumed_pipe_can_arrive_in_an_outage(site, tmp_path
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-def test_closing_on_another_loop_reports_what_the_first_one_left(tmp_path):
+@pytest.mark.parametrize("is_abrupt", [False, True])
+def test_closing_on_another_loop_stores_what_the_first_one_left(tmp_path, is_abrupt):
     async def first():
         queue = await rqfast.connect_async(tmp_path / "q.db", max_batch=1)
         for n in range(100):
@@ -303,12 +310,13 @@ def test_closing_on_another_loop_reports_what_the_first_one_left(tmp_path):
         return queue
 
     async def second():
-        with pytest.raises(rqfast.RqfastError) as caught:
-            await queue.close()
-        return caught.value
+        await queue.close()
 
-    queue = asyncio.run(first())
-    assert "of 100 calls in the background failed" in asyncio.run(second()).__notes__[0]
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        queue = (loop.run_until_complete if is_abrupt else asyncio.run)(first())
+    asyncio.run(second())
+    with rqfast.connect(tmp_path / "q.db") as reader:
+        assert [message.event for message in reader.peek("g", 200)] == list(range(100))
 
 
 def test_closing_from_outside_the_loop(tmp_path):

@@ -298,6 +298,8 @@ class Dispatcher:
             # After a fork, the calls, leases and sockets belong to the parent.
             return
         if self.sender.loop is not None and self.sender.loop.is_closed():
+            if self._ending is not None and self.outgoing.streams.count and not self.sender.stopped:
+                await self._ending.finish_on_new_loop()
             self.sender.abort()
         try:
             with self.outgoing.closing(self.send_rows):

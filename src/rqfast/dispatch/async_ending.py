@@ -102,7 +102,7 @@ class AsyncEnding:
                 with suppress(OSError, NoThread):
                     thread = LoopThread()
                     try:
-                        thread.call(self._finish_on_new_loop)
+                        thread.call(self.finish_on_new_loop)
                     finally:
                         thread.stop()
         except BaseException:
@@ -137,7 +137,8 @@ class AsyncEnding:
             elif time.monotonic() - since > self._outgoing.timeout + EXIT_SLACK:
                 return
 
-    async def _finish_on_new_loop(self) -> None:
+    async def finish_on_new_loop(self) -> None:
+        """Finish the calls on the running loop, because their own never runs again."""
         outgoing, backend = self._outgoing, self._backend.clone()
         in_flight = self._sender.hand_over()
         self._batcher.drain()

@@ -12,8 +12,7 @@ import typer
 
 from ...worker.lifecycle.signals import stop_on_signals
 from ...worker.outages import MAX_BACKOFF, OUTAGES, comes_from_outage
-from ..common.console import print_error
-from ..common.exit_codes import UNAVAILABLE
+from ..common.exit_codes import UNAVAILABLE, CommandError
 from .supervisor import NO_DATABASE
 
 log = logging.getLogger("rqfast.work")
@@ -45,7 +44,7 @@ class StartRetries:
         """Call `start` until the database answers. Return None if a signal comes first.
 
         Raises:
-            typer.Exit: A new process must repeat the start.
+            typer.Exit, CommandError: A new process must repeat the start.
         """
         while not self._is_stopped:
             try:
@@ -54,8 +53,7 @@ class StartRetries:
                 if not comes_from_outage(error):
                     raise
                 if not (self.is_wanted and (self._is_supervised or not has_run_user_code())):
-                    print_error(str(_outage_of(error)))
-                    raise typer.Exit(UNAVAILABLE) from error
+                    raise CommandError(str(_outage_of(error)), UNAVAILABLE) from error
                 asyncio.run(self._pause(error))
             if self._is_supervised:
                 raise typer.Exit(NO_DATABASE)
@@ -71,4 +69,6 @@ class StartRetries:
 
 
 def _outage_of(error: BaseException) -> BaseException:
+    if isinstance(error, BaseExceptionGroup):
+        return _outage_of(error.exceptions[0])
     return error if isinstance(error, OUTAGES) or error.__cause__ is None else _outage_of(error.__cause__)
