@@ -209,6 +209,13 @@ class Backend(Protocol):
     def resolve(self, batch: Batch, reply: Reply) -> ReplySummary:
         """Give the operations of a batch their results."""
 
+    async def recover(self, lane: Lane, batch: Batch) -> Reply | None:
+        """End like `Lane.send`, after that was cancelled or its loop has ended. A clone can do this for its original.
+
+        Raises:
+            Undecided: the outcome is not known yet. The same call again finds it out.
+        """
+
     def publish_on(self, connection: Any, operation: Publish) -> int:
         """Publish in a transaction that the user has opened, and return the message's id."""
 

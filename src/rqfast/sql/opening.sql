@@ -131,6 +131,12 @@ DELETE FROM sqlite_stat1 WHERE tbl IN (SELECT value FROM json_each(:tables))
 -- Make the writing connection forget old statistics.
 ANALYZE sqlite_schema
 
+-- name: lane_skip
+-- parameters: lane, number
+-- Withdraw a request whose sender is gone, unless it was applied. Like an empty request, this skips its number, so no
+-- late copy and no request behind it can be applied. It is safe to repeat.
+UPDATE {lane} SET n=:number+1 WHERE lane=:lane AND n<:number
+
 -- name: lane_numbers
 -- parameters: lanes
 -- The numbers of the last requests of these lanes.

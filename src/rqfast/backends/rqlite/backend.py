@@ -122,6 +122,10 @@ class RqliteBackend(Backend):
         self._clock.saw(summary.t)
         return summary
 
+    async def recover(self, lane: object, batch: Batch) -> Reply | None:
+        assert isinstance(lane, Exchange)
+        return await lane.recover(batch, self._client)
+
     def publish_on(self, connection: Any, operation: Publish) -> int:
         """Raise InvalidMessage, because only a SQLite file has connections."""
         raise InvalidMessage(

@@ -6,6 +6,7 @@ import asyncio
 import math
 import os
 from collections.abc import Callable, Hashable
+from concurrent.futures import Future
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from time import sleep
@@ -15,7 +16,7 @@ from ..._core import Batch, ClaimOptions, Publish, Reply, ReplySummary, Request
 from ...errors import Unavailable, Undecided
 from ...sql import Statements
 from ...sql.user_statements import for_sqlite
-from ..base import Backend, Query, WorkFound
+from ..base import Backend, Lane, Query, WorkFound
 from ..clock import QueueClock
 from ..commit_watch import CommitWatch
 from ..hub.client import HubClient
@@ -42,13 +43,15 @@ class SqliteLane:
         self._number = 0
         # The request that the hub may still apply, and its batch.
         self._in_doubt: tuple[Request, Batch] | None = None
+        # The transaction of the batch in flight. It continues if `send` is cancelled.
+        self._running: Future[Reply] | None = None
         self.may_be_applied: bool = False
 
     def seconds_still(self, batch: Batch) -> float:
         return math.inf
 
     def end(self) -> None:
-        self.may_be_applied = False
+        self.may_be_applied, self._running = False, None
 
     async def send(self, batch: Batch) -> Reply | None:
         """Run a batch as one transaction. It cannot be interrupted."""
@@ -61,9 +64,28 @@ class SqliteLane:
                     f"{self._database.path}: {error.__cause__}; nothing was applied, try again"
                 ) from error
         self.may_be_applied = True
-        reply = await self._send_through_hub(batch) or await self._run(self._database.run, batch)
+        if (reply := await self._send_through_hub(batch)) is None:
+            running: Future[Reply] = Future()
+            running.set_running_or_notify_cancel()
+            sending = asyncio.get_running_loop().run_in_executor(self._thread, self._run_batch, batch, running)
+            self._running = running
+            reply = await asyncio.shield(sending)
         self.may_be_applied = False
         return reply
+
+    def _run_batch(self, batch: Batch, running: Future[Reply]) -> Reply:
+        """Run a batch in the database's thread. `running` also gets the result, because it belongs to no loop."""
+        try:
+            running.set_result(self._database.run(batch))
+        except BaseException as error:
+            running.set_exception(error)
+        return running.result()
+
+    async def recover(self, batch: Batch) -> Reply | None:
+        """See `Backend.recover`. It works on any event loop."""
+        if self._in_doubt is not None and self._in_doubt[1] is batch:
+            return await self._decide(batch)
+        return None if self._running is None else await asyncio.shield(asyncio.wrap_future(self._running))
 
     async def _run(self, work: Callable[..., R], *arguments: Any) -> R:
         return await asyncio.shield(asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments))
@@ -164,6 +186,10 @@ class SqliteBackend(Backend):
 
     def resolve(self, batch: Batch, reply: Reply) -> ReplySummary:
         return self._database.resolve(batch, reply)
+
+    async def recover(self, lane: Lane, batch: Batch) -> Reply | None:
+        assert isinstance(lane, SqliteLane)
+        return await lane.recover(batch)
 
     def publish_on(self, connection: Any, operation: Publish) -> int:
         """Publish in the calling thread, which owns the connection."""

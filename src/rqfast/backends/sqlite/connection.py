@@ -70,6 +70,11 @@ def _this_process() -> _Process:
     return _processes.get(pid) or _processes.setdefault(pid, _Process(list(_processes.values())))
 
 
+def open_paths() -> set[str]:
+    """Return the files that this process has open."""
+    return {connection._path for connection in _this_process().open.copy()}
+
+
 def _set_busy_timeout(db: sqlite3.Connection, milliseconds: float) -> None:
     db.execute(f"PRAGMA busy_timeout={int(milliseconds)}").fetchall()
 

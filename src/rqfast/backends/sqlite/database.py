@@ -37,9 +37,11 @@ from ...errors import (
     Undecided,
 )
 from ...sql import Statements
+from .. import exiting
 from ..base import Query
 from ..clock import QueueClock
 from ..upkeep import Upkeep
+from .checkpoint import copy_log
 from .clock import start_clock
 from .connection import Connection
 from .errors import check_writable, is_busy, is_missing, translate_error
@@ -370,6 +372,8 @@ class SqliteDatabase:
             self._upkeep.postpone()
 
     def resolve(self, batch: Batch, reply: Reply) -> ReplySummary:
+        if exiting.has_begun:
+            copy_log(self.path)
         outcome = batch.resolve(reply, self.clock.now(), self._decode, self.clock.now)
         self._sent = None
         self.clock.saw(outcome.t)

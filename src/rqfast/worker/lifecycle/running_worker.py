@@ -10,9 +10,11 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from ...backends import exiting
 from ...dispatch.async_dispatcher import DRAIN_TIMEOUT
 from ...dispatch.claims.claim_size import ClaimSize
 from ...dispatch.claims.holding import KnownLimits
+from ...errors import Closed
 from ...hooks import HookSet
 from ...transport.aio import AsyncTransport
 from ...transport.user_sql import Database
@@ -72,6 +74,7 @@ class RunningWorker:
         self._drain_until = -math.inf
         self._watching: asyncio.Task[None] | None = None
         self._error: BaseException | None = None
+        exiting.watch(self)
         self._threads = DaemonThreadPool(self.loop, f"rqfast-{worker.name}", self._count_discarded, self._on_fatal)
         limits = KnownLimits(transport.worker_api.statements)
         late = LateHandlers(transport.worker_api.clone_apart)
@@ -109,8 +112,13 @@ class RunningWorker:
         for consumer in self.consumers:
             consumer.work.close()
 
+    def on_exit(self) -> None:
+        """Stop, because the program ends while this worker runs in a daemon thread."""
+        self.start_nothing()
+        self.transport.worker_api.call_soon(self._stop.set)
+
     def _on_fatal(self, error: BaseException) -> None:
-        if self._error is None:
+        if self._error is None and not (exiting.has_begun and isinstance(error, Closed)):
             self._error = error
             log.error("worker %r is stopping because of an error: %s", self._worker.name, error)
         # Do not call `stop`. Several tasks may fail together, and a second `stop` cancels the handlers without `grace`.

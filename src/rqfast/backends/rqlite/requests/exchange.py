@@ -18,9 +18,10 @@ from ....errors import (
     StatementError,
     TransactionRefused,
     Unavailable,
+    Undecided,
 )
 from ...hub.client import HubClient
-from ..http.client import BYTES_A_SECOND, EXECUTE, FIRST_PAUSE, deadline_in
+from ..http.client import BYTES_A_SECOND, EXECUTE, FIRST_PAUSE, RqliteClient, deadline_in
 from ..http.copies import MAX_COPIES, MAX_WAIT, SILENCE_TIMEOUT, SLOW_LINK, Copies
 from ..http.post import Post
 from ..http.replies import FOLLOW, ReplyKind, SendResult, too_large
@@ -133,6 +134,24 @@ class Exchange:
             if self._copies.posts:
                 await self._copies.close()
         self._state.on(Event.GIVEN_UP if reply is None else Event.RESULTS)
+        return reply
+
+    async def recover(self, batch: Batch, client: RqliteClient) -> Reply | None:
+        """See `Backend.recover`. The client belongs to the running loop."""
+        lane, state, flight, reply = self._lane, self._state, self._flight, None
+        if state.may_be_applied:
+            request = batch.request(lane.texts, flight.lane, flight.number, lane.dedup_window, lane.holder)
+            skip = [lane.statements.opening["lane_skip"], flight.lane, flight.number]
+            try:
+                deadline = deadline_in(client.timeout)
+                await client.send_until_answered(EXECUTE, [skip], list, names=["lane_skip"], deadline=deadline)
+                replies = await read_results(client, merge(lane.texts, [request]), client.timeout)
+            except RqfastError as error:
+                kind = Undecided if isinstance(error, Unavailable) else OutcomeUnknown
+                raise kind(f"this call may have taken effect, but its result cannot be read: {error}") from error
+            reply = None if replies is None else replies[0]
+            state.on(Event.NO_RESULT)
+        state.on(Event.GIVEN_UP if reply is None else Event.RESULTS)
         return reply
 
     def _is_for_callers(self, error: Exception) -> bool:
