@@ -103,3 +103,13 @@ def test_a_restore_has_lost_lines(place, stored, left):
     ran = resume(place, rows(5), "rows.jsonl")
     assert ran.status == 1 and "has no position" in ran.err
     assert numbers(place) == left
+
+
+def test_the_ids_that_a_restore_skips_are_not_taken_for_lines():
+    place = Place(str(Path("queue.db").absolute()), "orders", Path.cwd())
+    place.open().close()
+    assert call("backup", "backup.db", "--url", place.url).ok
+    leave_behind(place, FINISHED, 4, "rows.jsonl")
+    assert call("restore", "backup.db", "--yes", "--url", place.url).ok
+    ran = resume(place, rows(5), "rows.jsonl")
+    assert ran.status == 1 and "has no position" in ran.err

@@ -29,7 +29,7 @@ class Position:
         self.bookmark: Bookmark = transport._operations.bookmark(name)
 
     def last_seq(self) -> int:
-        """Return the id of the newest message that the queue has ever had, or 0."""
+        """Return the highest id that the queue has ever had. Return 0 if it has had none, or was restored."""
         statement = [self._transport._operations.queue.statements.operate["import_last_seq"]]
         return self._transport._read(Query(["import_last_seq"], [statement], lambda rows: int(rows[0][0][0])))
 

@@ -14,7 +14,8 @@ SELECT stored,digest FROM {imports} WHERE name=:names->>{import.name}
 
 -- name: import_last_seq
 -- The queue has never had more messages than this. It can prove that an import without a position is lost.
-SELECT {last_seq}
+-- A restore skips ids, so they no longer show what the queue has had.
+SELECT iif({kept_turn},0,{last_seq})
 
 -- name: import_step
 -- short: step=j
