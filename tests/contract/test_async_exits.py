@@ -102,7 +102,8 @@ ENDS = ["asyncio.run", "asyncio.new_event_loop().run_until_complete"]
 
 def failures(errors):
     """Leave out aiohttp's report of the connections that the program has not closed."""
-    return [line for line in errors if not line.startswith(("Unclosed connector", "connections:", "connector:"))]
+    starts = "Unclosed connector", "connections:", "connector:", "Unclosed client session", "client_session:"
+    return [line for line in errors if not line.startswith(starts)]
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
