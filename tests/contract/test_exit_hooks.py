@@ -203,7 +203,7 @@ async def main():
         await queue.publish_soon("g", n)
 asyncio.run(main())
 """,
-    "hook before the import": PROGRAMS["hook before the import"],
+    "hook before the import": "atexit.register(lambda: (send(shared()), shared().flush())); send(shared(), 0)",
     "buffer of a log": PROGRAMS["buffer of a log"],
 }
 

@@ -257,11 +257,7 @@ class Transport(Generic[T], metaclass=TransportType):
             call = self._operations.publish(
                 group_id, event, priority, delay, rank, headers, dedup_id, key, if_waiting, expires
             )
-            future = sending.follow(self._dispatcher.start_soon(call))
-        if exiting.has_begun and not self._dispatcher.is_replicated:
-            # The next exit hook may copy the file.
-            self._dispatcher.outgoing.wait_at_exit(future, self._dispatcher.check_thread)
-        return future
+            return sending.follow(self._dispatcher.start_soon(call))
 
     def flush(self) -> None:
         """Wait until all calls in the background are committed: those of `publish_soon`, and `ack` with `ack_soon`.

@@ -16,12 +16,14 @@ from ..._core import Batch, ClaimOptions, Publish, Reply, ReplySummary, Request
 from ...errors import Unavailable, Undecided
 from ...sql import Statements
 from ...sql.user_statements import for_sqlite
+from .. import exiting
 from ..base import Backend, Lane, Query, WorkFound
 from ..clock import QueueClock
 from ..commit_watch import CommitWatch
 from ..hub.client import HubClient
 from ..hub.connection import MAX_SILENCE
 from ..threads import NoThread
+from .checkpoint import copy_log
 from .database import MAX_BATCH_SIZE, SqliteDatabase
 from .database_thread import DatabaseThread
 from .user_connection import UserConnectionPublisher
@@ -70,6 +72,8 @@ class SqliteLane:
             sending = asyncio.get_running_loop().run_in_executor(self._thread, self._run_batch, batch, running)
             self._running = running
             reply = await asyncio.shield(sending)
+        elif exiting.has_begun:
+            copy_log(self._database.path)
         self.may_be_applied = False
         return reply
 

@@ -7,6 +7,7 @@ import sqlite3
 from contextlib import closing, suppress
 from functools import partial
 
+from .. import exiting
 from .connection import Connection, open_paths
 from .space import file_size
 from .wal import empty_log
@@ -27,6 +28,13 @@ def copy_log(path: str) -> None:
             _blocked.discard(path)
         else:
             _blocked.add(path)
+
+
+def copy_commits(connection: Connection) -> None:
+    """Call this after each commit. If the program is ending, it copies the log without waiting for anybody."""
+    if exiting.has_begun:
+        with suppress(sqlite3.Error, OSError):
+            connection.run(lambda db: db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall())
 
 
 def copy_logs() -> None:

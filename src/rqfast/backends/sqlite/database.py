@@ -37,11 +37,10 @@ from ...errors import (
     Undecided,
 )
 from ...sql import Statements
-from .. import exiting
 from ..base import Query
 from ..clock import QueueClock
 from ..upkeep import Upkeep
-from .checkpoint import copy_log
+from .checkpoint import copy_commits
 from .clock import start_clock
 from .connection import Connection
 from .errors import check_writable, is_busy, is_missing, translate_error
@@ -233,6 +232,7 @@ class SqliteDatabase:
                 raise self.as_error(error, name) from error
             break
         self._has_freed = self._has_freed or batch.new_rows < batch.rows
+        copy_commits(self._writer.connection)
         return self._committed(program, rows)
 
     def _lock_timeouts(self, since: float, is_short: bool) -> tuple[float, float]:
@@ -372,8 +372,6 @@ class SqliteDatabase:
             self._upkeep.postpone()
 
     def resolve(self, batch: Batch, reply: Reply) -> ReplySummary:
-        if exiting.has_begun:
-            copy_log(self.path)
         outcome = batch.resolve(reply, self.clock.now(), self._decode, self.clock.now)
         self._sent = None
         self.clock.saw(outcome.t)

@@ -18,8 +18,7 @@ from ..._core import DeferredResult, Operation, Publish, Stream
 from ...arguments.options import TransportOptions
 from ...backends import exiting
 from ...backends.locks import Sleepers, release_held
-from ...errors import LeaseLost, OutcomeUnknown, RqfastError, Unavailable
-from ...interrupts import raise_interrupt
+from ...errors import LeaseLost, OutcomeUnknown, Unavailable
 from .child_exit import finish_before_exit
 from .outgoing import Outgoing, WaitUntil, log_unreported
 from .waiters import Links
@@ -133,18 +132,6 @@ class ThreadOutgoing(Outgoing):
         """See `Producer`."""
         self.run(self.finish())
         self.log_unreported()
-
-    def wait_at_exit(self, future: futures.Future[Any], check: Callable[[], None]) -> None:
-        """Wait for a call that an exit hook has made, unless the database does not answer or `check` forbids it."""
-        try:
-            check()
-        except RqfastError as error:
-            raise_interrupt(error)
-        else:
-            self.sleep(WaitUntil(lambda: future.done() or self._has_stalled(), self.timeout))
-
-    def _has_stalled(self) -> bool:
-        return self.stalled_at_exit > 0 or time.monotonic() - self.stalled_since >= self.timeout
 
     def check_process(self) -> None:
         if self.pid != os.getpid():
