@@ -133,6 +133,13 @@ def test_an_argument_without_a_password_is_shown_whole(word):
     assert f"({word})" in call("stats", word).err
 
 
+@pytest.mark.parametrize(
+    "payload", ['{"to":"ann@shop.example"}', '{"link":"http://shop.example","to":"ann@shop.example"}', "[:-@]"]
+)
+def test_a_payload_with_an_at_sign_hides_nothing_else(payload):
+    assert NOWHERE in call("stats", payload, NOWHERE).err
+
+
 @pytest.mark.parametrize("arguments", [["--verbosity", URL], [f"--no-color={URL}"], [URL]])
 def test_the_command_of_django(arguments, monkeypatch, capsys):
     pytest.importorskip("django")

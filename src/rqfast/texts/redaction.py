@@ -8,10 +8,10 @@ from typing import Any
 
 # The places of a password in an argument. The first group is the text before it, and the second is the password.
 _PASSWORDS = (
-    # A URL with or without its scheme, but not a path that begins with a drive.
-    r"(?![A-Za-z]:\\)((?:.*?(?:https?|rqlites?|sqlite)://)?+[^:]*:)(.+@)",
+    # A URL with or without its scheme, but not a path that begins with a drive. A quote before the colon shows JSON.
+    r"(?![A-Za-z]:\\)((?:.*?(?:https?|rqlites?|sqlite)://)?+[^:\"]*:)(.+@)",
     # A URL that lacks the @. A number after the colon is its port.
-    r"((?>.*?://)[^:/\[]*:)(?!\d+(?:$|[/,]))(.+)",
+    r"((?>.*?://)[^:/\[\"]*:)(?!\d+(?:$|[/,]))(.+)",
     r"(.*?password=)(.+)",
 )
 
@@ -61,7 +61,7 @@ def hide_passwords(text: str, arguments: Iterable[str]) -> str:
             continue
         before, password = found.groups()
         # Quoting changes only other characters than letters and digits.
-        user = re.split(r"\W", before[:-1])[-1] + before[-1]
+        user = re.escape((re.split(r"\W", before[:-1])[-1] or before[-2:-1]) + before[-1])
         start = re.split(r"\W", password[:4])[0] or r"\W"
         if password.endswith("@"):
             text = re.sub(rf"(?s)(?<={user})(?={start})((.*?@){{{password.count('@')}}}|\S+)", "***@", text)
