@@ -53,6 +53,8 @@ MISTAKES = {
     "no disk": OSError("no disk"),
     "generator": (n for n in range(3)),
     "map": map(print, range(3)),
+    "a dict with OSError": {"a": OSError()},
+    "a dict_values with Retry": {"a": Retry()}.values(),
 }
 
 

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Generator
+from collections import deque
+from collections.abc import AsyncGenerator, Awaitable, Generator, ValuesView
 from typing import Any
 
 from ..outcomes import ACK, OUTCOMES, Ack, Drop, Outcome
 
 # Such a value shows that the handler's work has not run yet.
 UNFINISHED = (Awaitable, Generator, AsyncGenerator, map, filter)
+CONTAINERS = (list, tuple, set, deque, ValuesView)
 
 
 def result_of(value: Any) -> BaseException:
@@ -32,11 +34,10 @@ def _mistake(value: Any) -> str | None:
         return f"a {type(value).__name__} object, whose work has not run; await it or iterate over it"
     if isinstance(value, BaseException):
         return type(value).__name__
-    if isinstance(value, list | tuple):
-        # A trailing comma makes a tuple, and `asyncio.gather` can return exceptions.
-        for item in value:
-            if isinstance(item, BaseException):
-                return f"a {type(value).__name__} with {type(item).__name__}; return or raise that by itself"
+    # A trailing comma makes a tuple, and `asyncio.gather` can return exceptions.
+    for item in value.values() if isinstance(value, dict) else value if isinstance(value, CONTAINERS) else ():
+        if isinstance(item, BaseException):
+            return f"a {type(value).__name__} with {type(item).__name__}, which the worker cannot apply in there"
     return None
 
 
