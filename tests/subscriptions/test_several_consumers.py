@@ -150,6 +150,15 @@ def test_a_job_leaves_the_other_messages_of_its_group_to_their_handler(selection
     assert (runs, others) == (["run"] * 3, list(range(30)))
 
 
+def test_a_job_keeps_the_messages_that_are_below_the_priority_of_that_handler():
+    worker, runs, urgent = rqfast.Worker(), [], []
+    worker.every(timedelta(hours=1), name="report")(runs.append)
+    with kit(urgent.append, worker, min_priority=3) as test:
+        for priority in (0, 3) * 5:
+            test.publish("report", priority, priority=priority)
+    assert (runs, urgent) == ([0] * 5, [3] * 5)
+
+
 async def open_async(url, **options):
     await (await rqfast.connect_async(url, **options)).close()
 

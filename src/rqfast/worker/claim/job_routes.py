@@ -51,11 +51,11 @@ class JobRoutes:
         by_name = {one.name: one for one in consumers}
         self._jobs = {(job.name, job.group): by_name[job.name] for job in jobs if job.name in by_name}
         self._logged: set[str] = set()
-        # The one consumer that gets the other messages that a job claims. Another job is the last choice.
+        # For each job, the consumers of its group. The first that fits gets the other messages, and jobs come last.
         plain = [one for one in consumers if one.subscription.address is None and one not in self._jobs.values()]
         candidates = [*sorted(plain, key=attrgetter("subscription.min_priority")), *self._jobs.values()]
         self._owners = {
-            job: next(one for one in candidates if one.subscription.selection.includes(group))
+            job: [one for one in candidates if one.subscription.selection.includes(group)]
             for (_, group), job in self._jobs.items()
         }
 
@@ -83,7 +83,10 @@ class JobRoutes:
 
     async def _handler_of(self, message: Claimed, claimer: Consumer) -> Consumer | None:
         """Return the consumer for a message, or None if it may belong to a job of another worker."""
-        name, owner = _schedule_of(message), self._owners.get(claimer, claimer)
+        name, priority = _schedule_of(message), getattr(message, "priority", 0)
+        owner = next(
+            (one for one in self._owners.get(claimer, ()) if one.subscription.min_priority <= priority), claimer
+        )
         if name is None:
             return owner
         if job := self._jobs.get((name, message.group_id)):
