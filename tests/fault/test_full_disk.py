@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import subprocess
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -77,6 +79,9 @@ def _goes_to_the_log(node: Node, disk: Path) -> None:
 
 
 def _without_room(node: Node, room: int, exits: bool) -> None:
+    with urlopen(f"{node.url}/status") as reply:
+        release = tuple(map(int, re.findall(r"\d+", reply.headers["X-Rqlite-Version"])))
+    may_exit = exits or release >= (10, 4)
     with rqfast.connect(node.url, timeout=1.0) as view:
         view.publish_many([("lease", 0), ("lease", 1)])
         lease = view.claim("w", 600)
@@ -91,7 +96,7 @@ def _without_room(node: Node, room: int, exits: bool) -> None:
             return isinstance(told[name], int)
 
         def has_recovered() -> bool:
-            if not node.running:
+            if may_exit and not node.running:
                 node.restart()
             return publish("room")
 
@@ -107,7 +112,7 @@ def _without_room(node: Node, room: int, exits: bool) -> None:
                 view.publish_many([("many", [n, ROW]) for n in range(40)], atomic=True)
             with pytest.raises((Unavailable, OutcomeUnknown)) as refused:
                 view.ack(lease, publish=[("acked", ROW)])
-        wait_until("the node to lead again", has_recovered, 60)
+        wait_until("the node to lead again", has_recovered, 30)
         seqs = {name: view.publish("again", [name, ROW], dedup_id=name) for name in told}
         assert {name: said for name, said in told.items() if isinstance(said, int)}.items() <= seqs.items()
         try:

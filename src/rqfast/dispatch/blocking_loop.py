@@ -265,8 +265,7 @@ class BlockingLoopDispatcher:
     def claim(self, call: Claim, acks: list[Settlement], on_lost: OnLost | None) -> list[Lease[Any]]:
         """Claim messages. See `LoopClaims.claim`."""
         self.check_thread()
-        if exiting.has_begun:
-            raise exiting.refusal()
+        exiting.refuse()
         claims, slot = self._dispatcher.claims, new_slot()
         call.future = slot
         claim = ThreadClaim(claims, call, slot, None if on_lost is None else [])
@@ -282,8 +281,7 @@ class BlockingLoopDispatcher:
                 self._thread.wait(slot)
             if not self._claiming.pop(claim, False):
                 raise Closed(CLOSED)
-            if exiting.has_begun:
-                raise exiting.refusal()
+            exiting.refuse()
         except BaseException:
             slot.abandon()
             self._thread.call_soon(claim.drop)

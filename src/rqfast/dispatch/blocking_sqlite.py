@@ -440,8 +440,7 @@ class BlockingSqliteDispatcher:
             self.wait(slot)
             if failure is not None:
                 raise accurate_error(failure, [None])
-            if exiting.has_begun:
-                raise exiting.refusal()
+            exiting.refuse()
             leases = slot.leases()
             return self._extend(call, leases) if leases and leases[0].remaining() < call.visibility / 2 else leases
         except BaseException as error:

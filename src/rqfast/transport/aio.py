@@ -320,8 +320,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         `asyncio.shield` and finished tasks keep the result. If you cancel those, the message waits for its lease to
         end.
         """
-        if exiting.has_begun:
-            raise exiting.refusal()
+        exiting.refuse()
         options = self._operations.claim_options(min_priority, group_id, prefix)
         if self._options.claim_ahead > 1 and group_id is None:
             call = self._operations.claim(worker_id, visibility, 1, options, wait, wants_list=False)
@@ -401,8 +400,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         self, lease: Lease[Any], *, publish: Iterable[PublishItem] = (), with_statements: Iterable[Sequence[Any]] = ()
     ) -> CallFuture[None]:
         """See `Transport.ack`."""
-        if exiting.has_begun:
-            raise exiting.refusal()
+        exiting.refuse()
         if self._options.ack_soon and not publish and not with_statements:
             return self._outgoing.start(self._operations.ack(lease), self._dispatcher.new_future())
         if not publish and not with_statements and self._on_lost is None:

@@ -426,8 +426,7 @@ class Transport(Generic[T], metaclass=TransportType):
         return leases[0] if leases else None
 
     def _claim_ahead(self, call: Claim, ack: Lease[Any] | None) -> Lease[T] | None:
-        if exiting.has_begun:
-            raise exiting.refusal()
+        exiting.refuse()
         if ack is not None:
             self.ack(ack)
         try:

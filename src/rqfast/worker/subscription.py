@@ -130,6 +130,10 @@ class Subscription(OldSubscription):
 
     # Adapters set this, so that groups with a higher priority go first.
     highest_first: bool = False
+    # These include the defaults of the worker.
+    max_attempts: int | None
+    dead_letter: Any
+    backoff: Backoff | None
 
     def __init__(
         self,
@@ -233,14 +237,14 @@ class Subscription(OldSubscription):
             raise ConfigError(f"{self.name}: run= is only for the queue, not for tables")
 
     def _set_retries(self, defaults: RetryDefaults) -> None:
-        """Set `max_attempts`, `dead_letter` and `backoff`, and check those rules that no later default can satisfy."""
+        """Set `max_attempts`, `dead_letter` and `backoff`. `_for_worker` checks that none of them is missing."""
         limit, target, backoff = self._own_retries
         limit = defaults.max_attempts if isinstance(limit, EllipsisType) else limit
         if target is None and limit is not None:
             # A table cannot use the dead letters of the queue.
             target = defaults.dead_letter or (True if self.address is None else None)
-        self.max_attempts: int | None = _optional_count(limit, "max_attempts")
-        self.dead_letter: Any = None if target is False else target
+        self.max_attempts = _optional_count(limit, "max_attempts")
+        self.dead_letter = None if target is False else target
         self.backoff = defaults.backoff if backoff is None else backoff
         self.retry_delay: Callable[[int], float] = as_backoff(self.backoff)
         self._check_single_attempt()

@@ -71,8 +71,7 @@ class LoopClaims:
 
     def submit(self, claim: Claim, ack: Settlement | None = None) -> ClaimFuture:
         """Run a claim, and the acknowledgement that commits with it. It may wait for a message."""
-        if exiting.has_begun:
-            raise exiting.refusal()
+        exiting.refuse()
         future = self._submitter.new_future()
         claimed = ClaimFuture(future, self.unclaim_soon)
         claim.wait_for(future, claimed)

@@ -132,7 +132,7 @@ class Attempt(HandlerCall):
         first.threads.in_use[self] = self._deliveries
         try:
             if first.state is not State.RUNNING:
-                raise asyncio.CancelledError  # The slot has given up, perhaps before it could see the entry above.
+                raise asyncio.CancelledError  # The slot was cancelled before this thread began.
             result, error = self.call(payload), None
             self._ack_if_late(result)
         except BaseException as raised:

@@ -35,9 +35,10 @@ def _mistake(value: Any) -> str | None:
     if isinstance(value, BaseException):
         return type(value).__name__
     # A trailing comma makes a tuple, and `asyncio.gather` can return exceptions.
-    for item in value.values() if isinstance(value, dict) else value if isinstance(value, CONTAINERS) else ():
+    items = value.values() if isinstance(value, dict) else value
+    for item in items if isinstance(items, CONTAINERS) else ():
         if isinstance(item, BaseException):
-            return f"a {type(value).__name__} with {type(item).__name__}, which the worker cannot apply in there"
+            return f"a {type(value).__name__} with {type(item).__name__} in it; return or raise that instead"
     return None
 
 
@@ -50,7 +51,7 @@ def result_of_batch(value: Any, count: int, has_listed_outcomes: bool) -> BaseEx
     """Like `result_of`, for a handler that got `count` messages. A list of that length has a result for each.
 
     Args:
-        has_listed_outcomes: whether earlier calls have shown that an empty list lacks outcomes, and is no value.
+        has_listed_outcomes: whether this handler has returned lists of outcomes. An empty list is then a failure.
     """
     if not isinstance(value, list | tuple):
         return result_of(value)
