@@ -137,6 +137,16 @@ class NotedFuture(TaskFuture[T]):
     __iter__ = __await__
 
 
+def start_background_task(work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
+    """Start a task whose loss harms nobody, so that Python does not warn if its loop ends first.
+
+    It is too late to say so at the exit, because closing a loop can free its tasks.
+    """
+    task = asyncio.create_task(work, name=name)
+    task._log_destroy_pending = False  # type: ignore[attr-defined]
+    return task
+
+
 async def cancel_tasks(*tasks: asyncio.Future[Any] | None) -> None:
     """Cancel tasks and wait until they have ended. None is a task that never started."""
     started = [task for task in tasks if task is not None]

@@ -34,6 +34,17 @@ async def not_awaited():
     queue = await connect(max_in_flight=10)
     for n in range(300):
         queue.publish_soon("g", n)
+
+async def all_futures():
+    queue = await connect(max_batch=20)
+    return [await queue.publish_soon("g", n) for n in range(300)]
+
+def close_at_result(loop, number):
+    future = loop.run_until_complete(all_futures())[number]
+    while not future.done():
+        loop.call_soon(loop.stop)
+        loop.run_forever()
+    loop.close()
 """
 PROGRAMS = {
     "nothing was sent": "asyncio.run(send())",
@@ -45,6 +56,9 @@ PROGRAMS = {
     "stopped loop without room": "asyncio.new_event_loop().run_until_complete(not_awaited())",
     "closed loop": "loop = asyncio.new_event_loop(); loop.run_until_complete(in_flight()); loop.close()",
     "closed uvloop": "import uvloop; on = uvloop.new_event_loop(); on.run_until_complete(in_flight()); on.close()",
+    "closed between two batches": "close_at_result(asyncio.new_event_loop(), 0)",
+    "closed after the last batch": "import gc; close_at_result(asyncio.new_event_loop(), -1); gc.collect()",
+    "uvloop after the last batch": "import gc, uvloop; close_at_result(uvloop.new_event_loop(), -1); gc.collect()",
     "exception": """
 async def main():
     await in_flight()

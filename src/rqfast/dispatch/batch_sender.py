@@ -31,7 +31,7 @@ from .._core import (
     unclaim,
 )
 from ..backends.base import Backend, Lane, Loan, LoneRequest
-from ..call_future import BatchedFuture, cancel_tasks
+from ..call_future import BatchedFuture, cancel_tasks, start_background_task
 from ..errors import Closed, OutcomeUnknown, RqfastError, Unavailable, Undecided
 from .claims.loop_claims import CLOSED
 from .deadlines import Deadlines
@@ -203,7 +203,7 @@ class BatchSender:
         batch.since = min(since, self._outgoing.stalled_since)
         # Begin the lane here and not in its task, because `_expire_operations` may read it before the task starts.
         lane = self._backend.begin(batch, self._on_sent)
-        self._in_flight[batch] = lane, idle or asyncio.create_task(self._send_batches(batch), name="rqfast: lane")
+        self._in_flight[batch] = lane, idle or start_background_task(self._send_batches(batch), "rqfast: lane")
         return lane
 
     def _has_room(self) -> bool:
@@ -440,7 +440,7 @@ class BatchSender:
         """Give the first batch in flight a new task, if it needs one. Outcomes must be reported in their order."""
         batch, (lane, task) = next(iter(self._in_flight.items()))
         if batch in self._interrupted and task.done():
-            self._in_flight[batch] = lane, asyncio.create_task(self._send_batches(batch), name="rqfast: lane")
+            self._in_flight[batch] = lane, start_background_task(self._send_batches(batch), "rqfast: lane")
 
     def resume(self) -> None:
         """Continue at once after other code has cancelled the tasks of the loop."""
@@ -467,9 +467,8 @@ class BatchSender:
         """Stop for good, because the loop never runs again. Return the batches in flight, in their order."""
         self.closed = self.stopped = True
         for _, task in self._in_flight.values():
-            # The calls of these tasks are not lost, so Python need not warn of them.
+            # The calls of these tasks are not lost, so Python need not warn that one was never awaited.
             work: Any = task.get_coro()
-            task._log_destroy_pending = False  # type: ignore[attr-defined]
             if inspect.getcoroutinestate(work) == inspect.CORO_CREATED:
                 work.close()
         return [(batch, lane) for batch, (lane, _) in self._in_flight.items()]

@@ -15,7 +15,7 @@ import sys
 from typing import Any
 
 from ..._core import Batch, Request, StatementTexts, hub_takes_claims
-from ...call_future import cancel_tasks
+from ...call_future import cancel_tasks, start_background_task
 from ...sql import Statements
 from ...sql.migrations import SCHEMA_VERSION
 from ..other_queues import other_queues
@@ -51,7 +51,7 @@ class HubClient:
         hello = {"protocol": PROTOCOL, "queue": self._queue, "database": database, "tables": SCHEMA_VERSION}
         hello |= dict.fromkeys(FEATURES, True) | ({} if self._trim_log else {"keep_log": True})
         tried = asyncio.Event()
-        self._connecting = asyncio.create_task(self._stay_connected(self.path, hello, tried), name="rqfast: hub")
+        self._connecting = start_background_task(self._stay_connected(self.path, hello, tried), "rqfast: hub")
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CONNECT_TIMEOUT):
                 await tried.wait()
@@ -125,7 +125,8 @@ class HubClient:
                 self._complain(f"cannot be reached ({error.strerror or error})")
             finally:
                 self._connection = None
-                if connection is not None:
+                # After its loop was closed, the garbage collector ends this task and closes the socket.
+                if connection is not None and not loop.is_closed():
                     connection.leave("")
             tried.set()
             # Clients must not all connect at the same moment.
