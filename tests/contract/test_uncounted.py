@@ -30,3 +30,14 @@ def test_an_attempt_that_does_not_count(q: Queue, clock: Clock, how: str) -> Non
         RETURNS[how](view, lease, count)
         clock.advance(600)
     assert attempts == [1, 2, 2, 2, 3]
+
+
+@pytest.mark.parametrize("how", ["nack_many", "defer_many"])
+def test_a_whole_run_gets_each_attempt_back_once(q: Queue, clock: Clock, how: str) -> None:
+    view = q.open(clock=clock)
+    view.publish_many(("g", n) for n in range(3))
+    for _ in range(3):
+        run = view.claim_run("w", 30, 3)
+        assert [lease.attempts for lease in run] == [1, 1, 1]
+        assert getattr(view, how)(run, 5, count=False) == []
+        clock.advance(600)

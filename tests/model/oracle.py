@@ -295,13 +295,14 @@ class Oracle:
             other.attempts -= 1
 
     def _release(self, message: Message, one: OracleSettlement) -> None:
+        is_back = message.holder is None  # It went back with an earlier message of its run, which cost no attempt.
         message.holder, message.held_until = None, 0.0
         if one.how == "park":
             message.holder, message.held_until = PARKED, self.time + float(one.argument)
         elif one.how == "defer":
             message.due = self.time + float(one.argument)
         if one.how == "give back" or one.uncounted:
-            message.attempts -= 1
+            message.attempts -= not is_back
         else:
             message.was_retried = True
         if one.uncounted:

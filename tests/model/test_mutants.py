@@ -41,8 +41,8 @@ FIRST_SEEDS = {
     "a known dedup id refuses bundles of others": 39,
     "old workers free what rqfast holds": 37,
     "skip replaces the event": 36,
-    "a message that has expired waits": 35,
-    "a message that was claimed and has expired does not wait": 35,
+    "a message that has expired waits": 1,
+    "a message that was claimed and has expired does not wait": 24,
     "delete takes what is in work": 32,
     "steps of a dropped dead letter stay": 31,
     "dropping dead letters keeps the dedup ids": 27,
@@ -460,6 +460,7 @@ RUNS: dict[str, list[Edit]] = {
     "a deferral in a run gives back nothing else": [Edit("run_rest", "IN (1,2,3,6)", "IN (1,2,6)")],
     "a dead letter of a run gives back the rest": [Edit("run_rest", "IN (1,2,3,6)", "IN (1,2,3,5,6)")],
     "what a nack of a run gives back has cost an attempt": [Edit("run_rest", "attempts-1", "attempts")],
+    "a nack of a run gives an attempt back twice": [Edit("settle_apply", "*(lock_expiry>0)", "")],
     "a nack of a run gives back what is before": [Edit("run_rest", ")>(r,d,s)", ")<>(r,d,s)")],
     "a lost nack of a run gives back the rest": [
         Edit("run_rest", re.compile(r" AND j\.key NOT IN \(.*?=\?2\)\)\)"), " AND ?2=?2"),
@@ -698,6 +699,7 @@ HABITS: dict[str, Habits] = {
     **dict.fromkeys(RUNS, RUNNING),
     **{name: EXTENDED for name in RUNS if "exten" in name},
     **{name: PUT_OFF for name in RUNS if "nack" in name or "parking" in name or "deferral" in name},
+    "a nack of a run gives an attempt back twice": PUT_OFF | {"keys": 0.7},
     "old workers leave a run that has lapsed": PLAIN | RUNNING,
     "release counts what is left of a run that has ended": RUNNING
     | {"operating": 0.3, "operations": OPERATIONS[7:9], "visibilities": (1.0,)},

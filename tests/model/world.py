@@ -163,7 +163,8 @@ class World(Judge):
 
         With `single`, batches of one plain call have the short statements for a file. They are never sent again.
         """
-        self._run_due_expiries()
+        if not all(isinstance(plan, Pub) for plan in plans):  # A publish can meet a message that has just expired.
+            self._run_due_expiries()
         one = self.clients[client]
         operating = self._make(one, plans)
         for _ in range(100):

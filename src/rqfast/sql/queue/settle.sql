@@ -91,28 +91,29 @@ WHERE group_id IN (SELECT value->>{lease.group} FROM json_each(:rows)) AND locke
 --   UNCLAIM  frees it at its place, and does not count the attempt. Nobody has handled it, so it can still expire.
 UPDATE {messages} SET
     -- PARK is the action, and PARKED is what such a message has instead of a token.
-    locked_by=CASE action WHEN {PARK} THEN {PARKED} WHEN {EXTEND} THEN locked_by END,  -- NULL frees it.
-    error=ifnull(failure,error),
+    locked_by=CASE action WHEN {PARK} THEN {PARKED} WHEN {EXTEND} THEN locked_by END  -- NULL frees it.
+    ,error=ifnull(failure,error)
     -- The last attempt that ended with a counted retry. It tells a failure from a crash. Here and below, a column on
     -- the right has its old value.
-    retried=iif(action IN ({EXTEND},{UNCLAIM}) OR uncounted,retried,attempts),
-    forgiven=iif(action IN ({EXTEND},{UNCLAIM}) OR uncounted,forgiven,ifnull(forgiven,0)+attempts-1-ifnull(retried,0)),
+    ,retried=iif(action IN ({EXTEND},{UNCLAIM}) OR uncounted,retried,attempts)
+    ,forgiven=iif(action IN ({EXTEND},{UNCLAIM}) OR uncounted,forgiven,ifnull(forgiven,0)+attempts-1-ifnull(retried,0))
     -- Only an outcome clears a suspect (operate/suspects.sql).
-    started=CASE WHEN action={EXTEND} THEN started WHEN action={UNCLAIM} OR unused THEN started*(started<attempts) END,
-    lock_expiry=iif(action IN ({PARK},{EXTEND}),{t}+seconds,0),
-    due=CASE action WHEN {DEFER} THEN {t}+seconds ELSE due END,
-    attempts=attempts-(action={UNCLAIM} OR uncounted NOTNULL),  -- The claim has added 1.
-    {keep_expiry},
-    expires=iif(uncounted,NULL,expires)  -- It was claimed in time, so it must not expire when attempts is 0 again.
+    ,started=CASE WHEN action={EXTEND} THEN started WHEN action={UNCLAIM} OR unused THEN started*(started<attempts) END
+    ,lock_expiry=iif(action IN ({PARK},{EXTEND}),{t}+seconds,0)
+    ,due=CASE action WHEN {DEFER} THEN {t}+seconds ELSE due END
+    -- The claim has added 1. If the lease is gone, run_rest has already taken that back.
+    ,attempts=attempts-(action={UNCLAIM} OR uncounted NOTNULL)*(lock_expiry>0)
+    ,{keep_expiry}
+    ,expires=iif(uncounted,NULL,expires)  -- It was claimed in time, so it must not expire when attempts is 0 again.
 FROM (
     SELECT
-        value->>{settle.seq} AS message_seq,
-        value->>{settle.op} AS action,
+        value->>{settle.seq} AS message_seq
+        ,value->>{settle.op} AS action
         -- The argument is a list, or only the seconds. Then failure and uncounted are NULL.
-        ifnull(value->{settle.argument}->>{retry.seconds},value->>{settle.argument}) AS seconds,
-        value->{settle.argument}->>{retry.error} AS failure,
-        value->{settle.argument}->>{retry.turn} AS unused,
-        value->{settle.argument}->>{retry.uncounted} AS uncounted  -- 1 for count=False, else NULL. Never 0.
+        ,ifnull(value->{settle.argument}->>{retry.seconds},value->>{settle.argument}) AS seconds
+        ,value->{settle.argument}->>{retry.error} AS failure
+        ,value->{settle.argument}->>{retry.turn} AS unused
+        ,value->{settle.argument}->>{retry.uncounted} AS uncounted  -- 1 for count=False, else NULL. Never 0.
     FROM json_each(:rows)
     WHERE value->>{settle.op}<>{DEAD} AND key NOT IN {lost_others}
     ORDER BY key LIMIT 1000000  -- LIMIT materializes the list, so each message is looked up by its seq.
