@@ -385,7 +385,7 @@ def _checked_prefetch(value: Any) -> int:
 
 def name_of(handler: Any) -> str:
     """Return the name of a handler."""
-    handler = _unwrap_partial(handler)
+    handler = unwrap_partial(handler)
     name = getattr(handler, "__qualname__", None) or type(handler).__qualname__
     return str(name).rpartition("<locals>.")[2]
 
@@ -441,7 +441,7 @@ def signature_of(handler: Callable[..., Any], name: str) -> Signature:
 
 
 def _hint(handler: Callable[..., Any], parameter: inspect.Parameter) -> Any:
-    target = _unwrap_partial(handler)
+    target = unwrap_partial(handler)
     target = inspect.unwrap(target if inspect.isroutine(target) else type(target).__call__)
     return parameter_hint(target, parameter.name)
 
@@ -455,12 +455,12 @@ def _is_context(hint: Any) -> bool:
     )
 
 
-def _unwrap_partial(handler: Any) -> Any:
+def unwrap_partial(handler: Any) -> Any:
     while isinstance(handler, functools.partial):
         handler = handler.func
     return handler
 
 
 def _is_async(handler: Callable[..., Any]) -> bool:
-    handler = _unwrap_partial(handler)
+    handler = unwrap_partial(handler)
     return inspect.iscoroutinefunction(handler) or inspect.iscoroutinefunction(getattr(handler, "__call__", None))  # noqa: B004

@@ -34,6 +34,7 @@ from .lifecycle.overlaps import refuse_overlap
 from .lifecycle.running_worker import RunningWorker
 from .lifecycle.schedules import Schedule, with_payload
 from .lifecycle.signals import stop_on_signals
+from .lifecycle.unnamed_services import DEFAULT_NAME, module_of
 from .outcomes import Counts
 from .settle.failures import is_task_cancelled
 from .subscription import JobOptions, RetryDefaults, Subscription, SubscriptionOptions, name_of
@@ -102,7 +103,7 @@ class Worker(OldWorker, ProcessBound):
         self,
         url_or_transport: str | os.PathLike[str] | AsyncTransport[Any] | None = None,
         *,
-        name: str = "worker",
+        name: str = DEFAULT_NAME,
         version: str | None = None,
         queue: str | None = None,
         concurrency: int = 10,
@@ -144,6 +145,7 @@ class Worker(OldWorker, ProcessBound):
         self.hooks: tuple[Hooks, ...] = validate_hooks(hooks)
         self.subscriptions: list[Subscription] = []
         self.schedules: list[Schedule] = []
+        self._job_modules: dict[str, str] = {}
         self.startup_hooks: list[Callable[..., Any]] = []
         self.shutdown_hooks: list[Callable[..., Any]] = []
         prefix = options.pop("prefix", None)
@@ -241,6 +243,8 @@ class Worker(OldWorker, ProcessBound):
                     "job %r does not claim its runs, because they have priority 0; remove min_priority=", called
                 )
             self.schedules.append(Schedule(called, rule, served, event))
+            if self.name == DEFAULT_NAME:
+                self._job_modules[called] = module_of(handler)
             return handler
 
         return declare

@@ -429,6 +429,7 @@ def _age(now: float, since: float | None) -> float | None:
 
 def _about_worker(text: str) -> dict[str, Any]:
     about = orjson.loads(text)
+    about.pop("modules", None)  # Only workers read these.
     return {
         **about,
         "serves": [one for one in about["serves"] if not one.startswith(OVERDUE)],

@@ -35,6 +35,7 @@ from .lease_renewal import LeaseRenewer
 from .overlaps import warn_about_escaped_pauses
 from .paused_subscriptions import Pauses
 from .schedules import store_schedules, watch_schedules
+from .unnamed_services import refuse_shared_job
 
 if TYPE_CHECKING:
     from ..worker import Worker
@@ -192,7 +193,10 @@ class RunningWorker:
                     "%s: max_attempts= is not set, so a message that keeps failing blocks its group", consumer.name
                 )
         if self._worker.schedules:
+            # The first check keeps a refused worker out of the list. The second finds one that starts at the same time.
+            await refuse_shared_job(self.transport, self._describe())
             await self._heartbeat.announce()
+            await refuse_shared_job(self.transport, self._describe())
         await store_schedules(self.transport, self._worker.name, self._worker.schedules)
         self.lease_renewer.start([one.slots for one in self.consumers])
         paused = await self.pauses.start(self.consumers)
@@ -209,7 +213,7 @@ class RunningWorker:
         self.ready.set()
 
     def _describe(self) -> dict[str, Any]:
-        """Return what operators see of this worker. See `WorkerInfo`."""
+        """Return what operators see of this worker (`WorkerInfo`), and the modules for `refuse_shared_job`."""
         counts = self.counts
         calls = sum(consumer.settler.calls for consumer in self.consumers)
         seconds = sum(consumer.settler.seconds for consumer in self.consumers)
@@ -220,7 +224,7 @@ class RunningWorker:
             "handled": counts.handled,
             "failed": counts.failed,
             "mean_seconds": seconds / calls if calls else None,
-        }
+        } | ({"modules": self._worker._job_modules} if self._worker._job_modules else {})
 
     def _overdue(self) -> list[str]:
         overdue = [one for consumer in self.consumers for one in consumer.active.copy() if one.is_overdue]
