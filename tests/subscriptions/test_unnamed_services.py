@@ -76,6 +76,13 @@ def test_one_module_is_one_service_however_it_starts(service):
         assert not first + second
 
 
+@pytest.mark.skipif(sys.platform == "win32", reason="a link needs a privilege there")
+def test_a_link_to_a_script_is_the_same_service(service, tmp_path):
+    (tmp_path / "link.py").symlink_to("app.py")
+    with service("app") as first, service("link") as second:
+        assert not first + second
+
+
 def test_a_deploy_can_move_a_job_to_another_module(service):
     with service("app", "orders") as old, service("jobs", "orders", "mails") as new:
         assert not old + new

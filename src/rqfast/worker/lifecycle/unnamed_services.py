@@ -23,8 +23,10 @@ DEFAULT_NAME = "worker"
 def module_of(handler: Callable[..., Any]) -> str:
     """Return the name of a handler's module, or "" if it has no file. A script has the name of its file."""
     module = inspect.getmodule(unwrap_partial(handler))
-    spec = getattr(module, "__spec__", None)
-    return spec.name if spec else Path(getattr(module, "__file__", None) or "").stem
+    if spec := getattr(module, "__spec__", None):
+        return str(spec.name)
+    file = getattr(module, "__file__", None)
+    return Path(file).resolve().stem if file else ""
 
 
 async def refuse_shared_job(transport: AsyncTransport[Any], own: dict[str, Any]) -> None:
