@@ -56,8 +56,8 @@ def begin() -> None:
 
 def refusal() -> Closed:
     return Closed(
-        "the program is ending, so this queue can only publish; for other calls in an `atexit` hook, register the hook "
-        "after `import rqfast`"
+        "the program is ending, so this queue can only publish; make other calls in a hook that you pass to "
+        "`atexit.register` after `import rqfast`"
     )
 
 
