@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import random
+from itertools import cycle, islice
 from typing import Any
 
 import pytest
@@ -24,10 +25,10 @@ def incompressible(size: int) -> str:
     """Return a text of about this many bytes. Since v10.5.3, rqlite compresses its log, but saves only 4% of these."""
     dice = random.Random(size)
     # Together, these letters of one, two and three bytes use most values of a byte equally often.
-    ranges = dice.choices(
-        [range(0x28, 0x5C), range(0x5D, 0x7F), range(0xA0, 0x800), range(0x800, 0xD800)], [26, 17, 14, 8], k=size
-    )
-    return "".join(chr(dice.choice(one)) for one in ranges).encode()[:size].decode(errors="ignore")
+    ranges = [range(0x28, 0x5C)] * 26 + [range(0x5D, 0x7F)] * 17
+    ranges += [range(0xA0, 0x800)] * 14 + [range(0x800, 0xD800)] * 8
+    # Their widths repeat. Random widths would slow down each decoder of UTF-8, in the client and in the server.
+    return "".join(chr(dice.choice(one)) for one in islice(cycle(ranges), size)).encode()[:size].decode(errors="ignore")
 
 
 def packed(data: bytes, size: int | None = None) -> str:
