@@ -44,9 +44,11 @@ cdef object _Fragment = orjson.Fragment
 # JSON: the events of users, and the rows of their tables.
 include "core/json/json_numbers.pxi"
 include "core/json/iso_times.pxi"
+include "core/json/survey.pxi"
 include "core/json/json_values.pxi"
 include "core/json/columns.pxi"
 include "core/json/compression.pxi"
+include "core/json/kept_values.pxi"
 
 # Calls: an operation for each call, with its checked arguments and its times.
 include "core/calls/lease.pxi"

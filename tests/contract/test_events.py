@@ -180,8 +180,8 @@ def test_what_cannot_be_encoded_is_refused(q: Queue) -> None:
     refused(q.open(), {repr(event): event for event in events})
 
 
-def test_nan_is_written_as_null(q: Queue) -> None:
-    assert through(q.open(), [math.nan, math.inf]).raw == "[null,null]"
+def test_nan_and_infinity_are_refused(q: Queue) -> None:
+    refused(q.open(), {"NaN": math.nan, "infinity": [math.inf], "nested": {"a": [{"b": -math.inf}]}})
 
 
 @pytest.mark.slow

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import re
 import tempfile
 from collections.abc import Iterator
@@ -108,22 +107,11 @@ def test_a_message_is_refused_or_kept_as_it_is(
         return
     [kept] = queue.peek(group, 10)
     assert (kept.seq, kept.group_id, kept.rank) == (seq, group, rank)
-    assert same(kept.event, orjson.loads(event) if isinstance(event, bytes) else event)
+    assert kept.event == (orjson.loads(event) if isinstance(event, bytes) else event)
     assert kept.headers == (given_headers or {})
     if dedup_id is not None:
         assert queue.publish("other", 1, dedup_id=dedup_id) == seq
     assert queue.delete(seq)
-
-
-def same(kept: Any, event: Any) -> bool:
-    """Compare two events. JSON has no NaN or infinity, so they are stored as null."""
-    if isinstance(event, float) and not math.isfinite(event):
-        return kept is None
-    if isinstance(event, list):
-        return len(kept) == len(event) and all(map(same, kept, event))
-    if isinstance(event, dict):
-        return kept.keys() == event.keys() and all(same(kept[key], event[key]) for key in event)
-    return bool(kept == event)
 
 
 SETTLED = [

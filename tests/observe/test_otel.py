@@ -16,7 +16,7 @@ from tests.support.place import Place, run, serving, until
 pytest.importorskip("opentelemetry.sdk", reason="opentelemetry-sdk is not installed: pip install opentelemetry-sdk")
 from opentelemetry.sdk.metrics import Meter, MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
-from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import SpanKind, StatusCode
@@ -24,17 +24,24 @@ from opentelemetry.trace import SpanKind, StatusCode
 from rqfast.observe.otel import Metering, Tracing
 
 
-class Spans:
+class Spans(SpanProcessor):
     """A tracer provider that keeps its spans."""
 
     def __init__(self) -> None:
         self.provider = TracerProvider(shutdown_on_exit=False)
         self._exporter = InMemorySpanExporter()
+        self._started: list[tuple[int, int]] = []
+        self.provider.add_span_processor(self)
         self.provider.add_span_processor(SimpleSpanProcessor(self._exporter))
         self.tracer = self.provider.get_tracer("tests")
 
+    def on_start(self, span: Any, parent_context: Any = None) -> None:
+        self._started.append(id_of(span))
+
     def of(self, kind: SpanKind) -> list[Any]:
-        return [span for span in self._exporter.get_finished_spans() if span.kind is kind]
+        """Return ended spans in the order of their starts. A handler can end before its publish has an answer."""
+        ended = [span for span in self._exporter.get_finished_spans() if span.kind is kind]
+        return sorted(ended, key=lambda span: self._started.index(id_of(span)))
 
     @property
     def producers(self) -> list[Any]:
@@ -91,7 +98,7 @@ def test_a_chain_of_messages(place: Place, spans: Spans, colour: str) -> None:
         async with rqfast.connect_async(place.url, queue=place.queue, hooks=[tracing]) as queue, serving(worker):
             with spans.tracer.start_as_current_span("request"):
                 await queue.publish("first", 1)
-            await until(lambda: len(spans.consumers) == 2, "both messages")
+                await until(lambda: len(spans.consumers) == 2, "both messages")
 
     run(scenario())
     request, *inner = spans.of(SpanKind.INTERNAL)

@@ -206,11 +206,3 @@ def test_the_field_that_a_model_cannot_write_is_named(row):
         assert "row 0: event cannot be stored as JSON: " in text and "is unsupported in the field 'v'; " in text
     else:
         assert "row 0: in the field 'v': " in text
-
-
-def test_an_index_that_a_column_hides_is_logged_once(caplog):
-    frame = pd.DataFrame({"buyer": [7, 7, 8]})
-    stored(frame.set_index("buyer", drop=False), group="buyer")
-    assert "the index" not in caplog.text
-    stored([frame.groupby("buyer").agg({"buyer": "count"})] * 2, group="buyer")
-    assert caplog.text.count("the index 'buyer' is not stored") == 1

@@ -332,7 +332,7 @@ with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
             type("Later", (datetime,), {})(2026, 7, 1, tzinfo=timezone(timedelta(hours=2))),
             '"2026-07-01T00:00:00+02:00"',
         ),
-        ([pd.NaT, pd.NA, NO_TIME, np.timedelta64("NaT", "s"), np.float32("nan")], str([None] * 5)),
+        ([pd.NaT, pd.NA, NO_TIME, np.timedelta64("NaT", "s")], str([None] * 4)),
     ],
 )
 def test_publish_takes_the_values_of_frames(value, expected):

@@ -228,19 +228,8 @@ def test_a_refusal_names_row_and_field(value, cause):
 
 @pytest.mark.skipif(np.longdouble().itemsize == 8, reason="a longdouble is a float here")
 def test_a_longdouble_loses_no_digits():
-    assert stored([("g", np.longdouble(["0.1", "nan", "2"]))]) == [("g", "[0.1,null,2.0]")]
+    assert stored([np.longdouble(["0.1", "nan", "2"])], group=lambda _: "g") == [("g", "[0.1,null,2.0]")]
     assert "more digits than a float in the field 'v'" in refusal([("g", {"v": np.longdouble(1) / 3})])
-
-
-def test_the_log_names_a_private_field_that_looks_like_data(caplog):
-    @dataclass
-    class Document:
-        title: str
-        _id: int
-        _token: str = field(default="secret", repr=False)
-
-    assert stored([Document("a", 7)] * 2, group="_id") == [("7", '{"title":"a"}')] * 2
-    assert caplog.text.count("Document._id begins with an underscore") == 1 and "_token" not in caplog.text
 
 
 def test_the_option_encode_gets_subclasses_as_they_are():

@@ -87,11 +87,16 @@ def test_comments_go_and_what_looks_like_one_in_text_stays() -> None:
 def test_rqlite_gets_bytes_as_numbers_and_text_stays_text() -> None:
     statement = ["INSERT INTO t VALUES(?, '?', ?, ?)", b"\0\1", "x'00'", "plain"]
     assert to_rqlite(statement) == [
-        "INSERT INTO t VALUES(?, '?', CAST(? AS TEXT), ?)",
+        "INSERT INTO t VALUES(?, '?', +CAST(? AS TEXT), ?)",
         [0, 1],
         list(b"x'00'"),
         "plain",
     ]
+
+
+def test_a_numbered_placeholder_keeps_its_text() -> None:
+    statement = ["INSERT INTO t VALUES(?1->>0, ?1->>1, ?2)", "[1,2]", "x'00'"]
+    assert to_rqlite(statement) == ["INSERT INTO t VALUES(?1->>0, ?1->>1, +CAST(?2 AS TEXT))", "[1,2]", list(b"x'00'")]
 
 
 @pytest.mark.slow

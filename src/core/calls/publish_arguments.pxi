@@ -26,6 +26,9 @@ cpdef str check_id(value, str argument):
     cdef const char* text
     if not PyUnicode_Check(value):
         raise TypeError(f"{argument} must be a str, got {type(value).__name__}")
+    size = _length_of(<PyObject*>value)
+    if size > LONG_TEXT:
+        raise InvalidMessage(f"{argument} must have 1 to 1,024 bytes in UTF-8, got {size:,} or more", argument)
     if type(value) is not str:
         value = str.__str__(value)
     size = _utf8_size(value, argument)
@@ -42,10 +45,12 @@ cdef bytes _encoded(object event, object encode):
         return _checked_json(<bytes>event, "event must be JSON text if it is bytes")
     if type(event) is JsonText:
         return (<JsonText>event).data
-    return _event_json(event) if encode is None else _encoded_by_user(encode(event))
+    return _event_json(event, STRICT) if encode is None else _encoded_by_user(encode(event))
 
 
 cdef bytes _checked_json(bytes data, str rule):
+    if len(data) > MAX_EVENT:
+        raise _event_too_large(f"{len(data):,}")
     try:
         load_json(data)
         data.decode("utf-8")
@@ -60,6 +65,8 @@ cdef bytes _encoded_by_user(object encoded, bint check=True):
     if type(encoded) is bytes:
         data = encoded
     elif isinstance(encoded, str):
+        if _text_size(<PyObject*>encoded, MAX_EVENT) > MAX_EVENT + SIZE_MARGIN:
+            raise _event_too_large("more")
         try:
             data = encoded.encode("utf-8")
         except UnicodeEncodeError as error:
@@ -73,9 +80,7 @@ cdef bytes _encoded_by_user(object encoded, bint check=True):
 cdef Publish _simple_publish(str group, bytes data):
     # A message with a group and an event only. `__new__` sets the other fields to 0 or None.
     if len(data) > MAX_EVENT:
-        raise InvalidMessage(
-            f"event must have at most {MAX_EVENT:,} bytes as JSON, got {len(data):,}; store large data elsewhere and "
-            "publish its address", "event")
+        raise _event_too_large(f"{len(data):,}")
     if PyBytes_AS_STRING(data)[0] == c'z':
         # A stored event that begins with 'z' is read as compressed. Valid JSON never begins so, but nobody has checked the text
         # of an orjson.Fragment or of `model_dump_json`.

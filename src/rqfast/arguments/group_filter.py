@@ -11,7 +11,8 @@ from typing import Any
 import orjson
 
 from .._core import check_id
-from ..errors import ConfigError
+from ..errors import ConfigError, InvalidMessage
+from .collecting import collect
 from .validation import option_name
 
 log = logging.getLogger("rqfast")
@@ -45,6 +46,10 @@ class GroupFilter:
         if groups is not None:
             if isinstance(groups, str) or not isinstance(groups, Iterable):
                 raise ConfigError(f"groups must be a list of groups, got {type(groups).__name__}")
+            try:
+                groups = collect(groups, "groups")
+            except InvalidMessage as error:
+                raise ConfigError(str(error)) from None
             names = tuple(dict.fromkeys(option_name(one, "an item of groups") for one in groups))
             if not names:
                 raise ConfigError("groups must have at least one group, got []")

@@ -14,6 +14,7 @@ import orjson
 from .. import _core
 from ..errors import ConfigError, InvalidMessage
 from ..interrupts import raise_interrupt
+from .collecting import collect
 
 INT64 = 1 << 63
 MAX_HEADERS = 64 * 1024
@@ -78,11 +79,15 @@ def headers(value: Any) -> str | None:
         return None
     if not isinstance(value, Mapping):
         raise TypeError(f"headers must be a dict, got {type(value).__name__}")
-    plain = dict(value)
+    plain = {}
+    size = 0
     for name, item in value.items():
         _header(name, item)
-        if type(item) is not str and isinstance(item, Enum):
-            plain[name] = item.value  # orjson crashes if a signal handler raises while it reads this.
+        # orjson crashes if a signal handler raises while it reads an enum, or if it runs out of memory.
+        plain[name] = item = item.value if type(item) is not str and isinstance(item, Enum) else item
+        size += len(name) + (len(item) if isinstance(item, str) else 1) + len('"":,')
+        if size > 2 * MAX_HEADERS:
+            raise InvalidMessage(f"headers must be at most 64 KiB, got {size:,} bytes or more", "headers")
     if not value:
         return None
     try:
@@ -101,11 +106,11 @@ def _header(name: Any, item: Any) -> None:
     if not isinstance(name, str):
         raise TypeError(f"the name of a header must be a str, got {type(name).__name__}")
     if item is not None and not isinstance(item, HEADER_TYPES):
-        raise TypeError(f"header {name!r} must be a str, int, float, bool or None, got {type(item).__name__}")
+        raise TypeError(f"header {name[:200]!r} must be a str, int, float, bool or None, got {type(item).__name__}")
     if isinstance(item, float) and not math.isfinite(item):
-        raise InvalidMessage(f"header {name!r} must be a finite number, got {item}", "headers")
+        raise InvalidMessage(f"header {name[:200]!r} must be a finite number, got {item}", "headers")
     if isinstance(item, int) and not -INT64 <= item < INT64:
-        raise InvalidMessage(f"header {name!r} must fit in 64 bits", "headers")
+        raise InvalidMessage(f"header {name[:200]!r} must fit in 64 bits", "headers")
 
 
 def limit(value: Any) -> int:
@@ -137,7 +142,7 @@ def seqs(value: Any) -> list[int]:
     """Return message ids in ascending order, without duplicates."""
     if isinstance(value, str | bytes | dict) or not isinstance(value, Iterable):
         raise TypeError(f"seqs must be a list of int, got {type(value).__name__}")
-    return sorted({integer(seq, "an item of seqs") for seq in value})
+    return sorted({integer(seq, "an item of seqs") for seq in collect(value, "seqs")})
 
 
 def wait(value: Any) -> float:
@@ -177,14 +182,15 @@ def step_result(name: str, result: Any, encode: Callable[[Any], str | bytes] | N
 
 
 def reason(value: Any) -> str:
-    """Return the reason of a dead letter. The database must be able to store it."""
+    """Return the reason of a dead letter, cut to 65,536 characters. The database must be able to store it."""
     if not isinstance(value, str):
         raise TypeError(f"reason must be a str, got {type(value).__name__}")
+    start = value[:MAX_REASON]
     try:
-        value.encode()
+        start.encode()
     except UnicodeEncodeError:
         raise InvalidMessage("reason contains a lone surrogate, which cannot be stored", "reason") from None
-    return value
+    return start
 
 
 def short_reason(value: Any) -> str:
@@ -194,7 +200,7 @@ def short_reason(value: Any) -> str:
 
 def shortened_reason(value: str) -> str:
     """Cut the reason of a handler's `Dead` to 64 KiB.  A long reason must not prevent the dead letter."""
-    return value.encode()[:MAX_REASON].decode(errors="ignore")
+    return value[:MAX_REASON].encode()[:MAX_REASON].decode(errors="ignore")
 
 
 def validate_exclusive(statements: Any) -> None:

@@ -11,9 +11,7 @@ from enum import Enum
 from functools import lru_cache
 from operator import attrgetter
 from types import NoneType
-from typing import Any
-
-from orjson import Fragment
+from typing import Any, NamedTuple
 
 from ..interrupts import raise_interrupt
 from .model_json import has_own_form, model_json
@@ -24,7 +22,6 @@ from .object_fields import (
     object_reader,
     public_fields,
     read_field,
-    warn_of_private_fields,
 )
 
 # How many levels of a value an error names.
@@ -39,32 +36,53 @@ def is_kind(kind: type, module: str, name: str) -> bool:
 
 
 def json_form(value: Any) -> Any:
-    """Return a value that is a step closer to JSON, or raise `TypeError`."""
+    """Return a value that is a step closer to JSON, or raise `TypeError`. A model gives its JSON text."""
     convert = _converter(type(value))  # type: ignore[arg-type]
     if convert is not None:
         return convert(value)
-    if hasattr(value, "model_dump_json"):
-        return _model(value)
     raise TypeError(f"Type is not JSON serializable: {type(value).__name__}")
 
 
-def form_of(kind: type) -> tuple[Callable[[Any], Any], tuple[str, ...] | None, bool]:
-    """Return what the core needs to convert the values of a class quickly.
+class Form(NamedTuple):
+    """What the core needs to convert the values of a class quickly.
 
-    Returns:
-        The function that does the work of `json_form`.
-        The fields of a dataclass that the core may read itself, or None.
-        Whether they are slots. If not, `__dict__` is the JSON form whenever it has exactly these keys.
+    Attributes:
+        convert: The function that does the work of `json_form`.
+        names: The fields of a dataclass that the core may read itself, or None.
+        has_slots: Whether they are slots. If not, `__dict__` is the JSON form whenever it has exactly these keys.
+        min_size: Returns a lower bound for the JSON of a value that `convert` would copy.
+        is_model: Whether `convert` returns JSON text.
     """
+
+    convert: Callable[[Any], Any]
+    names: tuple[str, ...] | None = None
+    has_slots: bool = False
+    min_size: Callable[[Any], int] | None = None
+    is_model: bool = False
+
+
+def form_of(kind: type) -> Form:
+    """Return how the values of a class are converted."""
     convert = _converter(kind) or json_form
+    if convert is model_json or is_kind(kind, "msgspec", "Struct"):
+        return Form(convert, is_model=True)
     if convert is not _object or not dataclasses.is_dataclass(kind):
-        return convert, None, False
-    warn_of_private_fields(kind)
+        return Form(convert, min_size=_size_reader(kind))
     names, has_slots = public_fields(kind), has_only_slots(kind)
     computes = inspect.isfunction(kind.__getattribute__) or any(
         inspect.isdatadescriptor(inspect.getattr_static(kind, name, None)) for name in names
     )
-    return convert, None if is_mapped(kind) or (computes and not has_slots) else names, has_slots
+    return Form(convert, None if is_mapped(kind) or (computes and not has_slots) else names, has_slots)
+
+
+def _size_reader(kind: type) -> Callable[[Any], int] | None:
+    if issubclass(kind, str):
+        return str.__len__
+    if is_kind(kind, "numpy", "ndarray") or is_kind(kind, "pandas.api.extensions", "ExtensionArray"):
+        return lambda value: int(value.size) * (len("0.0,") if value.dtype.kind == "f" else len("0,"))
+    if issubclass(kind, Mapping):
+        return lambda value: kind.__len__(value) * len('"":0,')
+    return len if issubclass(kind, list) else None
 
 
 @lru_cache(maxsize=1024)
@@ -72,11 +90,12 @@ def _converter(kind: Any) -> Callable[[Any], Any] | None:
     if issubclass(kind, (Enum, str, int, list, dict)):
         return _subclass_converter(kind)
     if dataclasses.is_dataclass(kind):
-        return _model if has_own_form(kind) else _object
+        return model_json if has_own_form(kind) else _object
     if hasattr(kind, "model_dump_json"):
-        return _model
+        return model_json
     if is_kind(kind, "msgspec", "Struct"):
-        return lambda value: Fragment(sys.modules["msgspec"].json.encode(value))
+        encode: Callable[[Any], bytes] = sys.modules["msgspec"].json.encode
+        return encode
     if is_kind(kind, "numpy", "ndarray") and not _is_missing(kind):
         return lambda value: list(value) if value.ndim else value[()]
     if is_kind(kind, "pandas.api.extensions", "ExtensionArray"):
@@ -126,10 +145,6 @@ def _is_missing(kind: type) -> bool:
         return True
     pandas = sys.modules.get("pandas")
     return pandas is not None and kind in (type(pandas.NA), type(pandas.NaT))
-
-
-def _model(value: Any) -> Fragment:
-    return Fragment(model_json(value))
 
 
 def _numpy_scalar(value: Any) -> Any:
@@ -333,5 +348,10 @@ def bad_part(
         except (StopIteration, TypeError) as error:
             raise_interrupt(error)
             break
-        path += f"[{name}]" if type(name) is int else f".{name}"
+        path += step_to(name)
     return path.removeprefix(".")[:200], value
+
+
+def step_to(name: Any) -> str:
+    """Return the part of a path that leads to a field or to a position."""
+    return f"[{name}]" if type(name) is int else f".{name[:200] if isinstance(name, str) else name}"

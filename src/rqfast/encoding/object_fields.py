@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
-import logging
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
 from types import MemberDescriptorType
 from typing import Any
 
 from ..interrupts import raise_interrupt
-
-log = logging.getLogger("rqfast")
 
 LOAD_FIRST = "load it first, as with session.refresh(), selectinload() or expire_on_commit=False"
 
@@ -78,8 +75,9 @@ def object_reader(kind: Any) -> Callable[[Any], Mapping[str, Any]] | None:
 
 
 def public_fields(kind: Any) -> tuple[str, ...]:
-    """Return the names of the fields of a dataclass that are stored."""
-    return tuple(field.name for field in dataclasses.fields(kind) if not field.name.startswith("_"))
+    """Return the names of the fields of a dataclass that are stored. A field such as `_id` is data too."""
+    fields = dataclasses.fields(kind)
+    return tuple(field.name for field in fields if not field.name.startswith("_") or (field.init and field.repr))
 
 
 def has_only_slots(kind: type) -> bool:
@@ -106,18 +104,6 @@ def _dataclass_reader(kind: Any) -> Callable[[Any], Mapping[str, Any]]:
         return Attributes(value, own if present.keys() <= own.keys() else present | own)
 
     return read
-
-
-def warn_of_private_fields(kind: Any) -> None:
-    """Log the private fields of a dataclass that look like data."""
-    for field in dataclasses.fields(kind):
-        if field.name.startswith("_") and field.init and field.repr:
-            log.warning(
-                "the field %s.%s begins with an underscore and is not stored; to store it, rename it or publish a "
-                "dict. If it is private, declare it with field(repr=False)",
-                kind.__name__,
-                field.name,
-            )
 
 
 # -- ORMs ---------------------------------------------------------------------------------------------------------

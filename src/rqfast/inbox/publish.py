@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
@@ -145,14 +146,16 @@ def _as_scalar(inbox: Inbox, column: str, value: Any) -> Any:
             f"table {inbox.table}: the default of column {column} must be a type that SQLite can store, got "
             f"{type(value).__name__}"
         )
+    if isinstance(value, float) and not math.isfinite(value):
+        raise ConfigError(f"table {inbox.table}: the default of column {column} must be a finite number or None")
     return value
 
 
 def _payload(value: Any, encode: Callable[[Any], str | bytes] | None) -> str | bytes:
     if isinstance(value, bytes | bytearray | memoryview):
-        if len(data := bytes(value)) > MAX_EVENT_SIZE:
-            raise InvalidMessage(f"value must have at most {MAX_EVENT_SIZE:,} bytes, got {len(data):,}", "value")
-        return data
+        if (size := memoryview(value).nbytes) > MAX_EVENT_SIZE:
+            raise InvalidMessage(f"value must have at most {MAX_EVENT_SIZE:,} bytes, got {size:,}", "value")
+        return bytes(value)
     return make_publish("-", value, encode=encode).text
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 import sqlite3
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import Any
 
@@ -43,6 +43,8 @@ _TEMPORARY = ": temporary tables are not allowed, because they exist on one conn
 # rqlite treats a text parameter of this form as a blob.
 _BLOB_LIKE = re.compile(r"\s*[xX]'(?:[0-9a-fA-F]{2})*'\s*")
 
+_BLOBS = (bytes, bytearray, memoryview)
+
 _TRIGGER = re.compile(r"create\s+trigger\b", re.IGNORECASE)
 
 
@@ -60,17 +62,34 @@ def check_statements(
     """
     if isinstance(statements, str | bytes) or not isinstance(statements, Iterable):
         raise TypeError(f"{argument} must be a list of [sql, *parameters], got {type(statements).__name__}")
-    made = [_statement(one, f"{argument}[{position}]", position, written) for position, one in enumerate(statements)]
-    for position, one in enumerate(made):
-        if not triggers and _TRIGGER.match(one[0]):
-            name = f"{argument}[{position}]"
+    made = []
+    room = MAX_EVENT_SIZE
+    for position, one in enumerate(statements):
+        name = f"{argument}[{position}]"
+        if isinstance(one, str) or not isinstance(one, Sequence) or not one:
+            raise TypeError(f"{name} must be a list [sql, *parameters], got {type(one).__name__}")
+        if not isinstance(one[0], str):
+            raise TypeError(f"{name}[0] must be the SQL as a str, got {type(one[0]).__name__}")
+        room = _room_after(one, room, argument)
+        made.append(_statement(one, name, position, written))
+        if not triggers and _TRIGGER.match(made[-1][0]):
             raise InvalidMessage(
                 f"{name}: CREATE TRIGGER is not allowed here; create the trigger beforehand", name, position
             )
-    size = sum(len(value) for one in made for value in one if isinstance(value, str | bytes))
-    if size > MAX_EVENT_SIZE:
-        raise InvalidMessage(f"{argument} must have at most {MAX_EVENT_SIZE:,} bytes together, got {size:,}", argument)
     return made
+
+
+def _room_after(values: Iterable[Any], room: int, argument: str) -> int:
+    """Return the bytes that are left after these texts and blobs. Refuse them before a large one is copied."""
+    for value in values:
+        if isinstance(value, str):
+            room -= len(value) if value.isascii() or len(value) > room else len(value.encode(errors="replace"))
+        elif isinstance(value, _BLOBS):
+            room -= memoryview(value).nbytes
+        if room < 0:
+            got = f"{MAX_EVENT_SIZE - room:,} or more"
+            raise InvalidMessage(f"{argument} must have at most {MAX_EVENT_SIZE:,} bytes together, got {got}", argument)
+    return room
 
 
 def name_statements(
@@ -85,9 +104,11 @@ def split_script(script: Any) -> list[str]:
 
     Raises:
         TypeError: not a string.
+        InvalidMessage: it is too large.
     """
     if not isinstance(script, str):
         raise TypeError(f"SQL must be a str, got {type(script).__name__}")
+    _room_after([script], MAX_EVENT_SIZE, "sql")
     found: list[str] = []
     kept: list[str] = []
     for token in _TOKEN.finditer(script):
@@ -98,6 +119,16 @@ def split_script(script: Any) -> list[str]:
             kept.append(" " if token.lastgroup == "skip" else token.group())
     found.append("".join(kept))
     return [text for one in found if (text := one.strip())]
+
+
+def outer_words(text: str) -> Iterator[tuple[int, str]]:
+    """Yield the position and the lower case of each word of a statement that is outside all brackets."""
+    depth = 0
+    for token in _TOKEN.finditer(text):
+        found = token.group()
+        depth += (found == "(") - (found == ")")
+        if token.lastgroup == "word" and not depth:
+            yield token.start(), found.lower()
 
 
 def _is_complete(kept: list[str]) -> bool:
@@ -118,11 +149,7 @@ def check_for_hub(text: str) -> None:
 
 
 def _statement(statement: Any, name: str, position: int, written: bool) -> list[Any]:
-    if isinstance(statement, str) or not isinstance(statement, Sequence) or not statement:
-        raise TypeError(f"{name} must be a list [sql, *parameters], got {type(statement).__name__}")
-    text, parameters = statement[0], list(statement[1:])
-    if not isinstance(text, str):
-        raise TypeError(f"{name}[0] must be the SQL as a str, got {type(text).__name__}")
+    text, parameters = statement[0], statement[1:]
     try:
         text, places, determinism = (_parse if len(text) <= MAX_CACHED else _parse.__wrapped__)(text)
     except _Refused as refused:
@@ -232,7 +259,7 @@ def _parameter(value: Any, name: str, position: int) -> Any:
             raise InvalidMessage(f"{name}: a parameter contains a lone surrogate", name, position) from None
         # For a text enum, str(value) would be its name.
         return str.__str__(value)
-    if isinstance(value, bytes | bytearray | memoryview):
+    if isinstance(value, _BLOBS):
         return bytes(value)
     raise TypeError(f"{name}: a parameter must be str, int, float, bool, bytes or None, got {type(value).__name__}")
 
@@ -251,12 +278,14 @@ def to_rqlite(statement: list[Any]) -> list[Any]:
 
 
 def _with_casts(text: str, places: set[int]) -> str:
-    """Replace the placeholders at these positions with CAST(? AS TEXT)."""
+    """Put CAST(.. AS TEXT) around the placeholders of these parameters. rqfast's own statements number them."""
     made, count = [], 0
     for token in _TOKEN.finditer(text):
         found = token.group()
         if token.lastgroup == "place":
-            found = "CAST(? AS TEXT)" if count in places else found
+            position = int(found[1:]) - 1 if found[1:].isdigit() else count
+            # The plus removes the affinity of the cast, which a parameter does not have.
+            found = f"+CAST({found} AS TEXT)" if position in places else found
             count += 1
         made.append(found)
     return "".join(made)

@@ -8,6 +8,7 @@ query_results.py   the records in the results of SQLAlchemy and Django
 versions.py        the oldest version of each library
 cutting.py         decides how many rows a piece has
 pieces.py          a piece of a table as columns of plain values, and their events
+indexes.py         the indexes of pandas that may be left out
 *_columns.py       gets such columns from one library. It is imported when a table of that library arrives
 arrow_layout.py    the parts and the sizes of Arrow's arrays
 parquet_file.py    the batches of a Parquet file

@@ -13,6 +13,7 @@ from ..interrupts import raise_interrupt
 from . import pieces
 from .arrow_layout import BYTES, TEXTS, VIEWS, entries_of, members_of, runs_of, size_of
 from .cutting import PIECE_BYTES, Pieces, RawColumn, cut
+from .indexes import SAVED_INDEX, LooseIndex
 from .pieces import MAX_PLAIN_SCALE, BytesAs, Column
 
 
@@ -50,12 +51,30 @@ def read_batches(
     for batch in batches:
         columns = [RawColumn(name, ids[done:], len, lambda part: Column(list(part))) for name, ids in index.items()]
         columns += [
-            RawColumn(field.name, array, size_of, partial(column_of, field=field, bytes_as=bytes_as))
+            RawColumn(
+                _name_of(field, schema or batch.schema),
+                array,
+                size_of,
+                partial(column_of, field=field, bytes_as=bytes_as),
+            )
             for field, array in zip(schema or batch.schema, batch.columns, strict=True)
         ]
         yield from cut(columns, batch.num_rows)
         done += batch.num_rows
         del batch, columns  # A batch can be large, so free it before the next one is read.
+
+
+def _name_of(field: Any, schema: Any) -> Any:
+    """Return the name of a column. Only pandas' description knows whether a saved index had a name."""
+    if not SAVED_INDEX.fullmatch(field.name):
+        return field.name
+    try:
+        names = {one["field_name"]: one["name"] for one in (schema.pandas_metadata or {}).get("columns", ())}
+    except (ValueError, TypeError, KeyError) as error:
+        raise_interrupt(error)
+        names = {}
+    name = names.get(field.name)
+    return LooseIndex(None if name == field.name else name)
 
 
 def column_of(array: Any, field: Any = None, bytes_as: BytesAs | None = None) -> Column:

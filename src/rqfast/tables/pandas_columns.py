@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from typing import Any
 
 import numpy as np
@@ -11,13 +10,9 @@ import pandas as pd
 from .._core import min_json_size
 from . import pieces
 from .cutting import VALUE_BYTES, Pieces, RawColumn, cut
+from .indexes import LooseIndex
 from .pieces import Column
 from .versions import check_version
-
-log = logging.getLogger("rqfast")
-
-# The indexes that the log has named.
-_hidden: set[Any] = set()
 
 
 def read_frame(frame: Any) -> Pieces:
@@ -25,9 +20,13 @@ def read_frame(frame: Any) -> Pieces:
     if frame.columns.nlevels > 1:
         raise TypeError("each column must have one name, but the frame has several levels of them; flatten these first")
     index = frame.index
-    _warn_of_hidden_index(frame)
-    levels = [at for at, name in enumerate(index.names) if name is not None and name not in frame.columns]
-    names = [*(index.names[at] for at in levels), *frame.columns]
+    # Row numbers are left out in any case, so they need no conversion.
+    levels = [
+        at
+        for at, name in enumerate(index.names)
+        if name is not None or index.get_level_values(at).dtype.kind not in "iu"
+    ]
+    names = [*(_name_of(index.names[at], frame) for at in levels), *frame.columns]
     arrays = [*(index.get_level_values(at).array for at in levels), *(series.array for _, series in frame.items())]
     if any(isinstance(array.dtype, pd.ArrowDtype) for array in arrays):
         check_version("pyarrow")
@@ -35,18 +34,8 @@ def read_frame(frame: Any) -> Pieces:
     return cut(columns, len(frame))
 
 
-def _warn_of_hidden_index(frame: Any) -> None:
-    # Only warn, because an index is often a converted copy of its column, as from `to_datetime`.
-    for at, name in enumerate(frame.index.names):
-        if name is None or name in _hidden or list(frame.columns).count(name) != 1:
-            continue
-        if not frame[name].reset_index(drop=True).equals(pd.Series(frame.index.get_level_values(at))):
-            _hidden.add(name)
-            log.warning(
-                "the index %r is not stored, because a column with other values has its name; to store both, rename "
-                "one, as with rename_axis()",
-                name,
-            )
+def _name_of(level: Any, frame: Any) -> Any:
+    return LooseIndex(level) if level is None or level in frame.columns else level
 
 
 def _size_of(array: Any) -> int:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from base64 import b64encode
 from collections import UserList
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -18,6 +17,7 @@ from .._core import JsonText, dump_json, int96_texts, iso_texts, join_columns, r
 from ..encoding.json_forms import is_nan, record
 from ..interrupts import raise_interrupt
 from .ids import MAX_EXACT_FLOAT
+from .indexes import without_indexes
 from .paths import ABSENT, FieldReader, find
 
 BytesAs = Literal["text", "base64"]
@@ -25,8 +25,6 @@ BytesAs = Literal["text", "base64"]
 MILLISECONDS_PER_DAY = 86_400_000
 # Up to this scale, a library writes a decimal as Python does. Beyond it, Python writes some with an exponent.
 MAX_PLAIN_SCALE = 6
-# pandas saves an index without a name under such a name.
-_UNNAMED_INDEX = re.compile(r"__index_level_\d+__")
 
 
 # These classes replace values that have no JSON form. The error names the class, the row and the field.
@@ -196,9 +194,13 @@ class Piece:
 
     @classmethod
     def of(cls, names: Iterable[Any], columns: Iterable[Column], size: int) -> Piece:
-        """Return a piece without the index of pandas. Raise `TypeError` if two columns have the same name."""
-        named = record(map(str, names), columns)
-        return cls({name: column for name, column in named.items() if not _UNNAMED_INDEX.fullmatch(name)}, size)
+        """Return a piece without the index of pandas.
+
+        Raises:
+            TypeError: That index has data, or two columns have the same name.
+        """
+        kept = without_indexes(list(zip(names, columns, strict=True)))
+        return cls(record([str(name) for name, _ in kept], [column for _, column in kept]), size)
 
     def events(self) -> Iterator[dict[str, Any]]:
         """Return the events of the rows, as dicts."""

@@ -50,7 +50,7 @@ from ..tables.query_results import prefer_async
 from ..texts.redaction import repr_of
 from .operating.admin import AdminFactory, R
 from .operating.replay import Replay
-from .operations import OperationFactory, lease_list, lost_leases, message_list, reported, seqs_or_raise
+from .operations import OperationFactory, lease_list, lost_leases, reported, seqs_or_raise
 from .publish_hooks import UNOBSERVED, PublishCall, PublishHooks
 from .types import T
 from .worker_api import WorkerApi
@@ -287,17 +287,18 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         self._dispatcher.check_loop()
         if isinstance(messages, AsyncIterable):
             return self._dispatcher.run(self._publish_atomic_async, messages, with_statements, progress)
-        return self._dispatcher.run(self._seqs_of, self._submit_atomic(messages, with_statements), progress)
-
-    def _submit_atomic(self, messages: Iterable[PublishItem], with_statements: Any) -> Future[list[Any]]:
         transaction = self._operations.atomic(messages, with_statements)
+        return self._dispatcher.run(self._seqs_of, self._submit_atomic(transaction), progress)
+
+    def _submit_atomic(self, transaction: Transaction) -> Future[list[Any]]:
         self._outgoing.check(transaction.publishes)
         return self._dispatcher.submit_all(transaction.publishes, transaction)
 
     async def _publish_atomic_async(
         self, messages: AsyncIterable[PublishItem], with_statements: Any, progress: Progress
     ) -> array[int]:
-        return await self._seqs_of(self._submit_atomic([item async for item in messages], with_statements), progress)
+        transaction = await self._operations.atomic_async(messages, with_statements)
+        return await self._seqs_of(self._submit_atomic(transaction), progress)
 
     async def _seqs_of(self, results: Future[list[Any]], progress: Progress) -> array[int]:
         return reported(seqs_or_raise(await results), progress)
@@ -407,7 +408,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
             future = self._submitter.ack(lease)
             if future is not None:
                 return future
-        messages = message_list(publish)
+        messages = self._operations.message_list(publish)
         with self._hooks.ack("ack", messages) if self._hooks and messages else UNOBSERVED as sending:
             call = self._operations.ack(lease)
             transaction = self._operations.transaction([call], sending.messages(messages), with_statements)
@@ -455,7 +456,7 @@ class AsyncTransport(Generic[T], metaclass=TransportType):
         with_statements: Iterable[Sequence[Any]] = (),
     ) -> CallFuture[list[Lease[Any]]]:
         """See `Transport.ack_many`."""
-        messages = message_list(publish)
+        messages = self._operations.message_list(publish)
         with self._hooks.ack("ack_many", messages) if self._hooks and messages else UNOBSERVED as sending:
             calls = [self._operations.ack(lease) for lease in lease_list(leases)]
             transaction = self._operations.transaction(calls, sending.messages(messages), with_statements)

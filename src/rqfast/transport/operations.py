@@ -6,12 +6,14 @@ import copy
 import secrets
 import time
 from array import array
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import AsyncIterable, Callable, Hashable, Iterable, Sequence
+from itertools import islice
 from operator import attrgetter
 from typing import Any
 
 from .. import _core
 from ..arguments import validation
+from ..arguments.collecting import collect
 from ..arguments.group_filter import GroupFilter, Prefixes
 from ..arguments.options import TransportOptions, default_worker_id
 from ..backends.base import Query, QueueInfo, Rows
@@ -165,18 +167,35 @@ class OperationFactory:
 
     def atomic(self, items: Iterable[Any], with_statements: Any) -> _core.Transaction:
         """Create a transaction of messages and user statements. They must fit into one request."""
-        calls = []
+        calls: list[_core.Publish] = []
         size = 0
-        for position, item in enumerate(items):
-            calls.append(self.item(item, position))
-            size += calls[-1].size
-            if len(calls) > self._max_batch or size > MAX_SIZE:
-                raise InvalidMessage(
-                    f"atomic=True: more than one request holds ({self._max_batch:,} messages, the option max_batch, "
-                    f"or {MAX_SIZE:,} bytes)",
-                    "iterable",
-                    position,
-                )
+        for item in items:
+            size = self._add_atomic(calls, size, item)
+        return self._atomic(calls, with_statements)
+
+    async def atomic_async(self, items: AsyncIterable[Any], with_statements: Any) -> _core.Transaction:
+        """See `atomic`."""
+        calls: list[_core.Publish] = []
+        size = 0
+        async for item in items:
+            size = self._add_atomic(calls, size, item)
+        return self._atomic(calls, with_statements)
+
+    def _add_atomic(self, calls: list[_core.Publish], size: int, item: Any) -> int:
+        """Add a message to calls of this size, and return their new size."""
+        position = len(calls)
+        calls.append(self.item(item, position))
+        size += calls[-1].size
+        if len(calls) > self._max_batch or size > MAX_SIZE:
+            raise InvalidMessage(
+                f"atomic=True: more than one request holds ({self._max_batch:,} messages, the option max_batch, "
+                f"or {MAX_SIZE:,} bytes)",
+                "iterable",
+                position,
+            )
+        return size
+
+    def _atomic(self, calls: list[_core.Publish], with_statements: Any) -> _core.Transaction:
         statements = self._statements(with_statements)
         if statements and not calls:
             raise InvalidMessage("with_statements= needs at least one message", "with_statements")
@@ -203,20 +222,31 @@ class OperationFactory:
             raise InvalidMessage("the same message occurs twice in leases", "leases")
         return _core.Transaction(settlements, own + publishes, statements, notifies=others)
 
+    def message_list(self, publish: Any) -> list[Any]:
+        """Return the messages that an acknowledgement publishes. If they are too many, `additions` refuses the list."""
+        if not publish:
+            return []
+        if not isinstance(publish, Iterable) or isinstance(publish, str | bytes | dict):
+            raise TypeError(f"publish must be a list of messages, got {type(publish).__name__}")
+        first = islice(publish, self._max_batch + 1)
+        return list(first if isinstance(publish, list | tuple) else collect(first, "publish"))
+
     def additions(
         self, publish: Iterable[Any], with_statements: Any
     ) -> tuple[list[_core.Publish], list[NamedStatement], list[Hashable]]:
         """Return what commits with a settlement: messages, statements, and the keys of other queues to notify."""
         calls: dict[str | None, list[_core.Publish]] = {self._name: []}
+        size = 0
         for position, item in enumerate(publish):
-            calls.setdefault(self._queue_of(item, position), []).append(self._message(item, position))
-        sizes = [call.size for found in calls.values() for call in found]
-        if len(sizes) > self._max_batch or (len(sizes) > 1 and sum(sizes) > validation.MAX_EVENT):
-            raise InvalidMessage(
-                f"publish= has more than one transaction holds ({self._max_batch:,} messages, the option max_batch, or "
-                f"{validation.MAX_EVENT:,} bytes)",
-                "publish",
-            )
+            queue, call = self._queue_of(item, position), self._message(item, position)
+            calls.setdefault(queue, []).append(call)
+            size += call.size
+            if position >= self._max_batch or (position and size > validation.MAX_EVENT):
+                raise InvalidMessage(
+                    f"publish= has more than one transaction holds ({self._max_batch:,} messages, the option "
+                    f"max_batch, or {validation.MAX_EVENT:,} bytes)",
+                    "publish",
+                )
         publishes = calls.pop(self._name)
         statements = self._statements(with_statements)
         for queue, found in calls.items():
@@ -330,19 +360,10 @@ def _chosen_groups(group_id: Any, prefix: Any, prefixes: Prefixes) -> tuple[str,
     return GroupFilter(prefix=prefixes.check(prefix)).encoded
 
 
-def message_list(publish: Any) -> list[Any]:
-    """Return the messages that an acknowledgement publishes."""
-    if not publish:
-        return []
-    if not isinstance(publish, Iterable) or isinstance(publish, str | bytes | dict):
-        raise TypeError(f"publish must be a list of messages, got {type(publish).__name__}")
-    return list(publish)
-
-
 def lease_list(leases: Any, argument: str = "leases") -> list[_core.Lease[Any]]:
     if isinstance(leases, _core.Lease) or not isinstance(leases, Iterable):
         raise TypeError(f"{argument} must be a list of leases, got {type(leases).__name__}")
-    return [validation.lease(lease, f"an item of {argument}") for lease in leases]
+    return [validation.lease(lease, f"an item of {argument}") for lease in collect(leases, argument)]
 
 
 def seqs_or_raise(results: Sequence[Any]) -> array[int]:

@@ -58,7 +58,7 @@ from ..old_forms import TransportType
 from ..texts.redaction import repr_of
 from .operating.admin import AdminFactory, R
 from .operating.replay import Replay
-from .operations import OperationFactory, lease_list, lost_leases, message_list, reported, seqs_or_raise
+from .operations import OperationFactory, lease_list, lost_leases, reported, seqs_or_raise
 from .publish_hooks import UNOBSERVED, PublishCall, PublishHooks
 from .types import T
 
@@ -523,7 +523,7 @@ class Transport(Generic[T], metaclass=TransportType):
             settle = self._dispatcher.start_soon if self._options.ack_soon else self._settle
             settle(self._operations.ack(lease))
             return
-        messages = message_list(publish)
+        messages = self._operations.message_list(publish)
         with self._hooks.ack("ack", messages) if self._hooks and messages else UNOBSERVED as sending:
             call = self._operations.ack(lease)
             transaction = self._operations.transaction([call], sending.messages(messages), with_statements)
@@ -612,7 +612,7 @@ class Transport(Generic[T], metaclass=TransportType):
 
         With `publish` or `with_statements`, everything is one transaction. Then nothing happens if any lease was lost.
         """
-        messages = message_list(publish)
+        messages = self._operations.message_list(publish)
         with self._hooks.ack("ack_many", messages) if self._hooks and messages else UNOBSERVED as sending:
             calls = [self._operations.ack(lease) for lease in lease_list(leases)]
             transaction = self._operations.transaction(calls, sending.messages(messages), with_statements)

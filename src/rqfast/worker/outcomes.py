@@ -8,6 +8,7 @@ from dataclasses import dataclass, fields
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from ..arguments import validation
+from ..arguments.collecting import collect
 from ..errors import _unpickle
 from ..messages import Duration, PublishItem
 from ..old_forms import OldAck, loads_old_pickles
@@ -99,8 +100,8 @@ class Ack(Outcome, OldAck):
 
     def __init__(self, *, publish: Iterable[PublishItem] = (), with_statements: Iterable[Sequence[Any]] = ()) -> None:
         super().__init__()
-        self.publish = tuple(publish)
-        self.with_statements = tuple(with_statements)
+        self.publish = tuple(collect(publish, "publish"))
+        self.with_statements = tuple(collect(with_statements, "with_statements"))
 
     def settle(self, source: MessageSource, message: Any) -> Future[Any]:
         """See `Outcome.settle`."""
@@ -269,10 +270,12 @@ class Dead(Outcome):
 
     def __init__(self, reason: str, *, with_statements: Iterable[Sequence[Any]] = ()) -> None:
         super().__init__()
-        self.with_statements = tuple(with_statements)
+        self.with_statements = tuple(collect(with_statements, "with_statements"))
         # A reason often quotes the message. Characters that cannot be stored must not prevent the dead letter.
         given: Any = reason
-        self.reason: str = validation.reason(storable(given) if isinstance(given, str) else given)
+        self.reason: str = validation.reason(
+            storable(given[: validation.MAX_REASON]) if isinstance(given, str) else given
+        )
 
     def settle(self, source: MessageSource, message: Any) -> Future[Any]:
         """See `Outcome.settle`."""

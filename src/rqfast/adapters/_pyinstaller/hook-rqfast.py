@@ -7,8 +7,8 @@ hiddenimports: list[str] = [
     # The imports of the core.
     "array", "binascii", "bisect", "compression.zstd", "copy", "dataclasses", "enum", "json", "orjson",
     "rqfast.errors", "rqfast.interrupts",
-    "rqfast.encoding.json_forms", "rqfast.encoding.model_json", "rqfast.encoding.object_fields",
-    "rqfast.encoding.refusals",
+    "rqfast.encoding.json_forms", "rqfast.encoding.model_checks", "rqfast.encoding.model_json",
+    "rqfast.encoding.object_fields", "rqfast.encoding.refusals",
     # Pickles of the first release name this module.
     "rqfast.model",
     *modules_of("tables"),
