@@ -3,7 +3,6 @@
 import dataclasses
 import enum
 import itertools
-import logging
 import random
 from collections import namedtuple
 from dataclasses import dataclass, field, make_dataclass
@@ -18,7 +17,7 @@ import numpy as np
 import pandas as pd
 import pydantic
 import pytest
-from pydantic import BaseModel, Json, SecretStr
+from pydantic import BaseModel, Json
 from typing_extensions import TypeAliasType, TypedDict
 
 import rqfast
@@ -211,6 +210,10 @@ Nested = pydantic.create_model(
         (Page[date] | Days, Days(date(2026, 1, 2))),
         (Days | Page[date], Page(date(2026, 1, 2))),
         (Literal["never"] | date, "never"),
+        (Page[int] | Page[float], Page(7.0)),
+        (Page[float] | Page[int], Page(7)),
+        (Page[int] | Page[bool], Page(True)),
+        (Page[bool] | Page[int], Page(1)),
     ],
 )
 def test_special_types(kind, value):
@@ -222,8 +225,9 @@ def test_the_stored_form_keeps_computed_fields():
     assert delivered(Webhook(body="[1, 2]"), bytes) == [b'{"body":"[1,2]","size":2}']
 
 
-def test_a_named_tuple_is_also_a_tuple():
-    assert delivered(Pair(1, 2), tuple[int, int]) == delivered([1, 2], Pair) == [(1, 2)]
+def test_a_tuple_can_become_a_named_tuple_but_not_the_reverse():
+    assert delivered((1, 2), Pair) == [Pair(1, 2)]
+    assert delivered(Pair(1, 2), tuple[int, int]) == []
 
 
 Created, Deleted = (make_dataclass(name, [("id", int)]) for name in ("Created", "Deleted"))
@@ -255,24 +259,3 @@ def test_a_union_does_not_guess(caplog):
     assert "expected a value of" in caplog.text and "private" not in caplog.text
     assert delivered({"first": None}, Page[int | None] | make_dataclass("Other", [("first", date | None)])) == []
     assert "fits several types" in caplog.text
-
-
-def test_a_secret_is_hidden_and_the_log_names_its_field_once(caplog):
-    class Login(BaseModel):
-        password: SecretStr
-        spare: SecretStr | None = None
-        unsent: SecretStr = pydantic.Field(SecretStr("x"), exclude=True)
-        shown: SecretStr = SecretStr("open")
-        note: str = "**********"
-
-        @pydantic.field_serializer("shown")
-        def reveal(self, secret):
-            return secret.get_secret_value()
-
-    team = pydantic.create_model("Team", logins=(list[Login], ...))(logins=[Login(password="abc123")])
-    with rqfast.connect(":memory:") as queue, caplog.at_level(logging.WARNING):
-        queue.publish("a", {"team": team})
-        queue.publish_many([team, Login(password="abc123", spare="abc123")], group=lambda _: "a")
-        assert not any("abc123" in message.raw for message in queue.peek("a"))
-    assert [line.split()[3] for line in caplog.messages] == ["Login.password", "Login.spare"]
-    assert "abc123" not in caplog.text

@@ -1,11 +1,11 @@
 """An event reaches a handler that is annotated with its type."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Annotated, Generic, Literal, NewType, NotRequired, TypedDict, TypeVar
+from typing import Annotated, Any, Generic, Literal, NewType, NotRequired, TypedDict, TypeVar
 from uuid import UUID
 
 import msgspec
@@ -86,6 +86,15 @@ def test_a_generic_dataclass_arrives_with_its_arguments():
     assert delivered(Page(ID, {}), Page) == [Page(str(ID), {})]
 
 
+def test_a_generic_dataclass_without_arguments_keeps_all_fields():
+    @dataclass
+    class Envelope[Body: pydantic.BaseModel, Id = UUID]:
+        body: Body
+        id: Id
+
+    assert delivered(Envelope({"total": 30}, ID), Envelope) == [Envelope({"total": 30}, ID)]
+
+
 def test_a_list_arrives_as_a_tuple():
     assert delivered([Price(Decimal(1))], tuple[Price, ...]) == [(Price(Decimal(1)),)]
 
@@ -104,8 +113,8 @@ def test_the_stored_form():
 
 def test_numpy():
     numpy = pytest.importorskip("numpy")
-    event = [numpy.int64(2**62 + 1), numpy.float32(0.1), numpy.float64("nan"), numpy.True_, numpy.eye(2, dtype=int).T]
-    assert delivered(event, bytes) == [b"[4611686018427387905,0.1,null,true,[[1,0],[0,1]]]"]
+    event = [numpy.int64(2**62 + 1), numpy.float32(0.1), numpy.float64(0.5), numpy.True_, numpy.eye(2, dtype=int).T]
+    assert delivered(event, bytes) == [b"[4611686018427387905,0.1,0.5,true,[[1,0],[0,1]]]"]
     with pytest.raises(TypeError, match="timedelta64"):
         delivered(numpy.timedelta64(1, "ns"), bytes)
 
@@ -113,6 +122,10 @@ def test_numpy():
 def test_msgspec():
     kind = msgspec.defstruct("Item", [("item_id", UUID)], rename="camel")
     assert delivered(kind(ID), kind) == [kind(ID)]
+
+
+Line = make_dataclass("Line", [("sku", str)])
+type Json = int | float | str | bool | list[Json] | dict[str, Json] | None
 
 
 class Stock(TypedDict):
@@ -129,11 +142,14 @@ STRICT = [date, datetime, time, Decimal, UUID, Size]
     [
         (list[int], [" -3 ", "007", "3.0", str(2**70 + 1)], [-3, 7, 3, 2**70 + 1]),
         (tuple[float, ...], ["3", ".5", "2E-3", "-Infinity"], (3.0, 0.5, 0.002, float("-inf"))),
+        (list[float], [1, 1.5, 2**60], [1.0, 1.5, 2.0**60]),
         (list[bool], ["false", "TRUE", "0", "t", "No"], [False, True, False, True, False]),
         (list[float | int | None], ["", "1", "1.5"], [None, 1, 1.5]),
         (dict[str, set[int]] | None, {"1": ["2"]}, {"1": {2}}),
         (tuple[str, int, date], ["1", "1", DAY], ("1", 1, DAY)),
-        (tuple[int, str], ["1", "2", "3"], (1, "2", "3")),
+        (tuple[int, str], ["1", "2"], (1, "2")),
+        (list[int | Literal["all"]], ["3", "all"], [3, "all"]),
+        (list[Line | None], ["", None], [None, None]),
         (Annotated[NewType("Count", int), []], "3", 3),
         (Stock, {"left": "3"}, {"left": 3}),
         *[(list[kind | None], ["", " ", None], [None] * 3) for kind in STRICT],
@@ -153,18 +169,19 @@ def test_text_becomes_the_annotated_type(kind, sent, expected):
 @pytest.mark.parametrize(
     ("kind", "values"),
     [
-        (int, [None, 1.5, True, [1]]),
-        (float, [1]),
-        (str, [1, "1"]),
-        (bool, [0, None]),
-        (int | str, ["3", ""]),
-        (int | Literal["all"], ["all"]),
-        (list[int], [None, "12", {"a": "1"}]),
-        (list[int] | list[str], [["1"]]),
-        (dict[int, int], [None, [], {"1": 1}]),
+        (Any, [None, 1.5, True, [1], "3"]),
+        (object, [None, {"a": 1}]),
+        (dict, [{"1": None, "a": ["3"]}]),
+        (int | str, ["3", "", 3]),
+        (int | float | bool, [1, 1.0, True]),
+        (Literal["a"] | str, ["a", "b"]),
+        (list[int] | list[str], [["1"], [1], []]),
+        (list[float] | list[int], [[1], [1.0]]),
+        (dict[int, int] | dict[str, int], [{"1": 1}]),
+        (Json, [{"a": [1, 1.0, "1", True, None, {"b": []}]}, ""]),
     ],
 )
-def test_other_values_arrive_unchanged(kind, values):
+def test_a_value_of_the_declared_type_arrives_unchanged(kind, values):
     [row] = delivered({"cell": values}, row_of(list[kind]))
     assert repr(row.cell) == repr(values)
 
@@ -209,3 +226,17 @@ def test_the_context_as_the_first_parameter():
     for declare in (worker.every("@daily"), worker.subscriber()):
         with pytest.raises(rqfast.ConfigError, match="Context must be the second parameter"):
             declare(job)
+
+
+def test_a_job_without_an_event_must_take_none():
+    worker = rqfast.Worker(":memory:")
+
+    def job(options: dict): ...
+
+    def lenient(options: dict | None): ...
+
+    with pytest.raises(rqfast.ConfigError, match="job 'job' has no event="):
+        worker.every("@daily")(job)
+    worker.every("@daily", event={})(job)
+    worker.every("@daily")(lenient)
+    assert [one.name for one in worker.subscriptions] == ["job", "lenient"]

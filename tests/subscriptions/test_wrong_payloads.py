@@ -1,23 +1,18 @@
-"""A handler gets what was published, converted as the manual says. Otherwise an error says where, without a value."""
+"""If a message does not fit the annotation of its handler, an error says where, without a value."""
 
-import dataclasses
 import enum
 import ipaddress
-import json
-import random
+import math
 import traceback
-import types
-import typing
 import zoneinfo
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, make_dataclass
-from datetime import date, datetime, time
+from datetime import date, datetime, timedelta
 from decimal import Decimal
-from typing import Annotated, Any, Literal, NamedTuple, NewType
+from typing import Literal, NamedTuple
 from uuid import UUID
 
 import msgspec
-import numpy as np
 import pydantic
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
@@ -25,55 +20,10 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from pydantic import BaseModel, Field
 from pydantic_core import PydanticCustomError
-from typing_extensions import TypeAliasType, TypedDict, is_typeddict
+from typing_extensions import TypedDict
 
-import rqfast
 from rqfast.observe.otel import Tracing
-from tests.support.selection import size
-from tests.support.typed_events import delivered, row_of
-
-SECRET, NUMBER = "Xyzzy", 41117777
-
-
-class Errors(rqfast.Hooks):
-    def __init__(self):
-        self.by_group = {}
-
-    def handled(self, event):
-        self.by_group[event.group] = event.error
-
-
-def outcomes(path, kind, events, *hooks):
-    """Return what the handler or the hooks got for each event, and the texts of the dead letters."""
-    errors, found = Errors(), {}
-    worker = rqfast.Worker(path, hooks=[errors, *hooks])
-
-    @worker.subscriber(max_attempts=1, dead_letter=True)
-    async def handle(message: kind, ctx: rqfast.Context):
-        found[ctx.group] = message
-
-    with rqfast.connect(path) as queue:
-        queue.publish_many((str(at), json.dumps(event).encode()) for at, event in enumerate(events))
-        worker.run(burst=True)
-        letters = queue.dead_letters(limit=len(events))
-    results = [found[group] if group in found else errors.by_group[group] for group in map(str, range(len(events)))]
-    return results, [f"{one.error}\n{one.traceback}" for one in letters]
-
-
-def shows_a_value(text):
-    return SECRET.lower()[:4] in text.lower() or str(NUMBER) in text
-
-
-class Name(str):
-    pass
-
-
-class Count(int):
-    pass
-
-
-class Weight(float):
-    pass
+from tests.support.typed_events import NUMBER, SECRET, delivered, outcomes, row_of, shows_a_value
 
 
 class Size(enum.Enum):
@@ -84,178 +34,6 @@ class Size(enum.Enum):
         return cls[value]
 
 
-DAY, ID = "2026-01-02", str(UUID(int=7))
-SCALARS = [None, True, 0, 7, NUMBER, 2**70 + 1, 7.0, 1.5, 1e300, "", "7", "1.5", "true", "s", "14:30", DAY, ID, SECRET]
-SCALARS += ["1701011200123", int("1" * 32)]
-# For each annotation, the values that the manual converts.
-NUMBERS = {repr(one): one for one in (0, 7, NUMBER, 7.0, 1.5, 1e300, True)} | {"'7'": 7, "'1.5'": 1.5}
-LONG = {"'1701011200123'": 1701011200123}
-HUGE = {repr(one): one for one in (2**70 + 1, int("1" * 32))}
-WHOLE = {key: one for key, one in (NUMBERS | LONG).items() if one == int(one)}
-CONVERTED = {
-    int: {"'7'": 7} | LONG,
-    float: {"'7'": 7.0, "'1.5'": 1.5, "'1701011200123'": 1701011200123.0},
-    bool: {"'true'": True},
-    str: {},
-    Any: {},
-    Literal["s", 7]: {},
-    NewType("Id", int): {"'7'": 7} | LONG,
-    date: {repr(DAY): date(2026, 1, 2)},
-    datetime: {repr(DAY): datetime(2026, 1, 2)},
-    time: {"'14:30'": time(14, 30)},
-    UUID: {repr(ID): UUID(ID)},
-    Size: {"'s'": Size.SMALL},
-    Decimal: {key: Decimal(str(one)) for key, one in (NUMBERS | LONG | HUGE).items() if one is not True},
-    Name: {repr(one): Name(one) for one in SCALARS if type(one) in (str, int)},
-    Count: {key: Count(one) for key, one in (WHOLE | HUGE).items()},
-    Weight: {key: Weight(one) for key, one in (NUMBERS | LONG).items()},
-    np.int64: {key: np.int64(one) for key, one in WHOLE.items() if one < 2**63},
-    np.float32: {key: np.float32(one) for key, one in (NUMBERS | LONG).items() if one < 1e38},
-}
-ARRAYS = [list, set, frozenset, Sequence]
-
-
-def any_type(dice, depth):
-    form = (
-        dice.choice(["leaf", "array", "tuple", "dict", "optional", "union", "record", "wrapped"]) if depth else "leaf"
-    )
-    if form == "leaf":
-        return dice.choice(list(CONVERTED))
-    one, other = any_type(dice, depth - 1), any_type(dice, depth - 1)
-    if form == "union":
-        return record(dice, kind=Literal["s"], a=one) | record(dice, kind=Literal[7], b=other)
-    return {
-        "array": lambda: dice.choice([*(array[one] for array in ARRAYS), list, set]),
-        "tuple": lambda: dice.choice([tuple[one, ...], tuple[one, other], tuple]),
-        "dict": lambda: dice.choice([dict[str, one], Mapping[str, one], dict]),
-        "optional": lambda: typing.Optional[one],  # noqa: UP045 - not all annotations have `|`
-        "record": lambda: record(dice, a=one, b=other),
-        "wrapped": lambda: dice.choice([Annotated[one, "note"], TypeAliasType("Alias", one)]),
-    }[form]()
-
-
-def record(dice, **hints):
-    make = dice.choice([make_dataclass, NamedTuple, lambda name, items: TypedDict(name, dict(items))])
-    return make("Record", hints.items())
-
-
-def any_json(dice, depth):
-    form = dice.choice(["scalar", "scalar", "array", "object"]) if depth else "scalar"
-    if form == "array":
-        return [any_json(dice, depth - 1) for _ in range(dice.randrange(4))]
-    if form == "object":
-        return {key: any_json(dice, depth - 1) for key in dice.sample(["a", "b", "kind", SECRET], dice.randrange(4))}
-    return dice.choice(SCALARS)
-
-
-def parts(kind):
-    """Return the class of an annotation and its arguments, without wrappers."""
-    if isinstance(kind, TypeAliasType):
-        return parts(kind.__value__)
-    origin, arguments = typing.get_origin(kind) or kind, typing.get_args(kind)
-    if origin is Annotated:
-        return parts(arguments[0])
-    return (kind, ()) if kind in CONVERTED else (types.UnionType if origin is typing.Union else origin, arguments)
-
-
-def near_json(dice, kind):
-    """Return JSON that fits the annotation, except in some places."""
-    origin, arguments = parts(kind)
-    if dice.random() < 0.2 or origin is types.NoneType:
-        return any_json(dice, 2)
-    if origin in CONVERTED:
-        fitting = [one for one in SCALARS if repr(one) in CONVERTED[origin]]
-        return dice.choice(fitting or SCALARS)
-    if typing.get_origin(kind) is Literal:
-        return arguments[0]
-    if origin is types.UnionType:
-        return near_json(dice, dice.choice(arguments))
-    if origin in (dict, Mapping):
-        return {key: near_json(dice, arguments[1] if arguments else Any) for key in ("a", SECRET)}
-    if origin in (*ARRAYS, tuple):
-        return [near_json(dice, one) for one in item_types(arguments, 2)]
-    return {name: near_json(dice, one) for name, one in origin.__annotations__.items()}
-
-
-def item_types(arguments, count):
-    is_fixed = len(arguments) == 2 and arguments[1] is not ...
-    return [*arguments, *[Any] * count][:count] if is_fixed else [arguments[0] if arguments else Any] * count
-
-
-def is_same(one, other):
-    return type(one) is type(other) and repr(one) == repr(other)
-
-
-def is_documented(kind, sent, got):
-    origin, arguments = parts(kind)
-    if is_same(sent, got):
-        return True
-    if origin in CONVERTED:
-        return repr(sent) in CONVERTED[origin] and is_equal(CONVERTED[origin][repr(sent)], got)
-    if origin is types.UnionType:
-        is_empty = sent == "" and got is None and types.NoneType in arguments
-        return is_empty or any(is_documented(one, sent, got) for one in arguments)
-    if origin in (*ARRAYS, tuple):
-        return is_documented_array(list if origin is Sequence else origin, arguments, sent, got)
-    return origin not in (types.NoneType, Literal) and is_documented_object(origin, arguments, sent, got)
-
-
-def is_equal(one, other):
-    return type(one) is type(other) and one == other
-
-
-def is_documented_array(origin, arguments, sent, got):
-    if origin is tuple and type(sent) is dict and (not sent or not arguments or ... not in arguments):
-        sent = list(sent.values())
-    if type(sent) is not list or type(got) is not origin:
-        return False
-    kinds = item_types(arguments, len(sent))
-    if origin in (list, tuple):
-        return len(sent) == len(got) and all(map(is_documented, kinds, sent, got))
-    # Equal items become one.
-    is_made = all(any(is_documented(kinds[0], one, item) for one in sent) for item in got)
-    return is_made and bool(sent) == bool(got)
-
-
-def is_documented_object(origin, arguments, sent, got):
-    if origin in (dict, Mapping) or is_typeddict(origin):
-        hints, other = getattr(origin, "__annotations__", {}), arguments[1] if arguments else Any
-        return (
-            type(sent) is type(got) is dict
-            and list(sent) == list(got)
-            and all(is_documented(hints.get(key, other), sent[key], got[key]) for key in sent)
-        )
-    hints = origin.__annotations__
-    if type(sent) is list and len(sent) == len(hints) and not dataclasses.is_dataclass(origin):
-        sent = dict(zip(hints, sent, strict=True))
-    is_record = type(got) is origin and type(sent) is dict
-    return is_record and all(is_documented(one, sent[name], getattr(got, name)) for name, one in hints.items())
-
-
-@pytest.mark.filterwarnings("ignore:overflow encountered")
-@pytest.mark.parametrize("seed", range(size(6, 60)))
-def test_all_shapes_of_json_for_generated_annotations(seed, tmp_path, caplog):
-    dice, arrived, refused = random.Random(seed), 0, 0
-    kinds = [any_type(dice, dice.randint(1, 3)) for _ in range(25)] + list(CONVERTED)[seed % 6 :: 6]
-    # One worker serves all annotations, because each event has one of the fields.
-    row = make_dataclass("Row", [(f"f{at}", kind, None) for at, kind in enumerate(kinds)])
-    cases = [
-        (at, value)
-        for at, kind in enumerate(kinds)
-        for value in [*(near_json(dice, kind) for _ in range(12)), *(SCALARS if kind in CONVERTED else ["7", "", 7])]
-    ]
-    results, letters = outcomes(tmp_path / "q.db", row, [{f"f{at}": value} for at, value in cases])
-    for (at, value), result in zip(cases, results, strict=True):
-        if isinstance(result, Exception):
-            refused += 1
-            assert f"f{at}" in str(result), (kinds[at], value)
-        else:
-            arrived += 1
-            assert is_documented(kinds[at], value, getattr(result, f"f{at}")), (kinds[at], value, result)
-    assert arrived > 100 and len(letters) == refused > 20
-    assert not shows_a_value("\n".join([caplog.text, *letters]))
-
-
 @dataclass
 class Line:
     sku: str
@@ -263,38 +41,30 @@ class Line:
     day: date | None = None
 
 
-@pytest.mark.parametrize(
-    ("kind", "values"),
-    [
-        (set[str], ["vip", "", {"a": 1}, None, 7]),
-        (tuple[int, ...], ["4711", None]),
-        (tuple[str, str], ["ab"]),
-        (frozenset, ["ab", {"a": 1}]),
-        (list[Line], [{"first": {"sku": "tea"}}, {}, ""]),
-    ],
-)
-def test_a_value_of_another_shape_arrives_as_it_is(kind, values):
-    [row] = delivered({"cell": values}, row_of(list[kind]))
-    assert repr(row.cell) == repr(values)
-
-
-def test_a_row_of_text_as_a_tuple():
-    assert delivered({"sku": "tea", "count": "2"}, tuple[str, int]) == [("tea", 2)]
-
-
 @dataclass
 class Computed:
     total: int = field(init=False, default=0)
     day: date = field(init=False, default=date.min)
+    score: float = field(init=False, default=math.nan)
+    tags: set[str] = field(init=False, default_factory=set)
+    pause: timedelta = field(init=False, default=timedelta(1))
 
 
 @pytest.mark.parametrize(
-    ("sent", "expected"),
-    [(["3", DAY], [3, date(2026, 1, 2)]), (["n/a", "n/a"], ["n/a", "n/a"]), (["", None], [0, date.min])],
+    ("name", "sent", "expected"),
+    [
+        ("total", "3", 3),
+        ("total", "", 0),
+        ("day", "2026-01-02", date(2026, 1, 2)),
+        ("day", None, date.min),
+        ("score", 1.5, 1.5),
+        ("tags", ["a"], {"a"}),
+        ("pause", None, timedelta(1)),
+    ],
 )
-def test_fields_without_init(sent, expected):
-    [got] = delivered(dict(zip(["total", "day"], sent, strict=True)), Computed)
-    assert [got.total, got.day] == expected
+def test_fields_without_init(name, sent, expected):
+    [got] = delivered({name: sent}, Computed)
+    assert getattr(got, name) == expected
 
 
 @dataclass
@@ -333,6 +103,17 @@ def test_a_smaller_class_gets_only_what_was_meant_for_it():
     event = {"id": 1, "day": "never"}
     for keeps_all in (pydantic.create_model("Open", __config__={"extra": "allow"}), pydantic.RootModel[dict]):
         assert [one.model_dump() for one in delivered(event, Moved | keeps_all)] == [event]
+
+
+@pytest.mark.parametrize(
+    ("kind", "sent", "expected"),
+    [(set[str], ["a"], {"a"}), (dict[int, str], {"7": "a"}, {7: "a"}), (float, "nan", math.nan)],
+)
+def test_a_class_that_cannot_be_published_keeps_its_fields_in_a_union(kind, sent, expected):
+    larger = make_dataclass("Larger", [("id", int), ("more", kind)])
+    assert repr(delivered({"id": 1, "more": sent}, Deleted | larger)) == repr([larger(1, expected)])
+    assert delivered({"id": 1}, Deleted | larger) == [Deleted(1)]
+    assert delivered({"cell": [{"id": 1, "more": sent}]}, row_of(list[Deleted] | list[larger])) == []
 
 
 class TooMany(Exception):
@@ -495,6 +276,27 @@ WRONG = {
     "named tuple": (row_of(Pair), [({"cell": [1, 2, NUMBER]}, "Row.cell must have at most 2 items")]),
     "tuple": (row_of(tuple[int, date]), [({"cell": [NUMBER]}, "Row.cell must have 2 items")]),
     "long tuple": (row_of(tuple[int, ...]), [({"cell": {SECRET: 1}}, "Row.cell must be a JSON array")]),
+    "object as a tuple": (tuple[str, str], [({"payee": SECRET, "payer": "b"}, "declare a NamedTuple")]),
+    "text as a set": (row_of(set[str]), [({"cell": SECRET}, "Row.cell must be a JSON array, got other text")]),
+    "Literal": (row_of(Literal["buy", "sell"]), [({"cell": SECRET}, "Row.cell: expected a value of Literal['buy',")]),
+    "null": (row_of(str), [({"cell": None}, "Row.cell must be text", "add | None to the annotation")]),
+    "series": (tuple[float, ...], [([1.5, one], "(at [1])") for one in (True, 2**53 + 1, 10**400, None)]),
+    "bare dict": (dict, [([SECRET], "the payload must be a JSON object, got list")]),
+    "keys": (
+        row_of(dict[int, str]),
+        [
+            ({"cell": {SECRET: "a"}}, "the keys of field Row.cell must be values of int"),
+            ({"cell": {str(NUMBER): "a", f"0{NUMBER}": "b"}}, "field Row.cell must have different keys"),
+        ],
+    ),
+    "no init": (
+        Computed,
+        [({"total": SECRET}, "field Computed.total"), ({"pause": NUMBER}, "field Computed.pause", "pass decode=")],
+    ),
+    "no init and no value": (
+        make_dataclass("Row", [("cell", int, field(init=False))]),
+        [({"cell": None}, "field Row.cell")],
+    ),
     "set": (row_of(set), [({"cell": [[SECRET]]}, "field Row.cell")]),
     "TypedDict": (
         Sequence[Stock],

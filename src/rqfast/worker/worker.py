@@ -32,7 +32,7 @@ from .call.threads import run_on_loop
 from .lifecycle.executor import lasting_executor
 from .lifecycle.overlaps import refuse_overlap
 from .lifecycle.running_worker import RunningWorker
-from .lifecycle.schedules import Schedule, with_payload
+from .lifecycle.schedules import Schedule, require_optional_payload, with_payload
 from .lifecycle.signals import stop_on_signals
 from .lifecycle.unnamed_services import DEFAULT_NAME, module_of
 from .outcomes import Counts
@@ -237,7 +237,10 @@ class Worker(OldWorker, ProcessBound):
         def declare(handler: F) -> F:
             called = name or name_of(handler)
             served = called if group is None else group
-            self._append(Subscription(None, with_payload(handler), group=served, name=called, **options), is_job=True)
+            job = Subscription(None, with_payload(handler), group=served, name=called, **options)
+            if event is None:
+                require_optional_payload(job)
+            self._append(job, is_job=True)
             if options.get("min_priority"):
                 log.warning(
                     "job %r does not claim its runs, because they have priority 0; remove min_priority=", called

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
+import types
 import typing
+from collections.abc import Sequence
 from typing import Any
 
 from ...encoding.json_forms import is_kind
@@ -17,12 +19,21 @@ def unwrapped(type_: Any) -> Any:
     origin = typing.get_origin(type_)
     if isinstance(type_, typing.NewType):
         return unwrapped(type_.__supertype__)
+    if isinstance(type_, typing.TypeVar):
+        return _limit_of(type_)
     if origin is typing.Annotated or (getattr(origin, "_name", None) in _QUALIFIERS):
         return unwrapped(typing.get_args(type_)[0])
     if origin is not None and is_kind(class_of(type_), "sqlalchemy.orm", "Mapped"):
         return unwrapped(typing.get_args(type_)[0])
     # A field whose annotation is a descriptor converts its value itself.
-    return Any if hasattr(class_of(type_), "__set__") else type_
+    return Any if hasattr(class_of(type_), "__set__") else types.NoneType if type_ is None else type_
+
+
+def _limit_of(variable: typing.TypeVar) -> Any:
+    """Return the types that a type variable of a handler allows."""
+    limits = variable.__constraints__ or [variable.__bound__ or Any]
+    limits = [typing.evaluate_forward_ref(one) if isinstance(one, typing.ForwardRef) else one for one in limits]
+    return unwrapped(typing.Union[*limits])
 
 
 def aliased(type_: Any) -> Any:
@@ -30,7 +41,8 @@ def aliased(type_: Any) -> Any:
     alias = typing.get_origin(type_) or type_
     if type(alias).__name__ != "TypeAliasType":
         return None
-    return _filled(alias.__value__, dict(zip(alias.__type_params__, typing.get_args(type_), strict=False)))
+    value = types.NoneType if alias.__value__ is None else alias.__value__
+    return _filled(value, _values_of(alias.__type_params__, type_))
 
 
 def class_of(type_: Any) -> type:
@@ -70,6 +82,19 @@ def field_hints(type_: Any) -> dict[str, Any]:
     return {name: _filled(hints.get(name, Any), arguments.get(owners.get(name), {})) for name in names}
 
 
+def extra_hint(type_: Any) -> Any:
+    """Return the annotation that a TypedDict has in `extra_items=`, or `Any`."""
+    hint = getattr(class_of(type_), "__extra_items__", Any)
+    is_missing = repr(hint).endswith("NoExtraItems") or hint is typing.Never
+    return Any if is_missing else _filled(hint, _arguments(type_)[class_of(type_)])
+
+
+def fields_without_init(type_: Any) -> set[str]:
+    """Return the fields of a dataclass that have `init=False`. Other records have none."""
+    kind = class_of(type_)
+    return {one.name for one in dataclasses.fields(kind) if not one.init} if dataclasses.is_dataclass(kind) else set()
+
+
 def required_fields(type_: Any) -> set[str]:
     """Return the fields of a record that have no default."""
     kind: Any = class_of(type_)
@@ -90,12 +115,18 @@ def required_fields(type_: Any) -> set[str]:
 def _arguments(type_: Any) -> dict[Any, dict[Any, Any]]:
     """Return the values of the type variables, for a generic class and for each of its bases."""
     kind = class_of(type_)
-    own = dict(zip(getattr(kind, "__parameters__", ()), typing.get_args(type_), strict=False))
+    own = _values_of(getattr(kind, "__parameters__", ()), type_)
     found = {kind: own}
     for base in vars(kind).get("__orig_bases__", kind.__bases__):
         if class_of(base) not in (object, typing.Generic):
             found = _arguments(_filled(base, own)) | found
     return found
+
+
+def _values_of(variables: Sequence[Any], type_: Any) -> dict[Any, Any]:
+    """Return the arguments of a generic type. As for a type checker, a missing one is its default or `Any`."""
+    defaults = {one: one.__default__ if one.has_default() else Any for one in variables if type(one) is typing.TypeVar}
+    return defaults | dict(zip(variables, typing.get_args(type_), strict=False))
 
 
 def _filled(hint: Any, arguments: dict[Any, Any]) -> Any:

@@ -1,91 +1,92 @@
-"""Converts arrays and objects. A value of another shape is never taken apart."""
+"""Converts arrays and objects. A value of another shape is refused."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from operator import call
 from typing import Any
 
-from .errors import Converter, PayloadError, kind_of
+from ..._core import Kept, fields_to_convert
+from .conversions import ANYTHING, Conversion, Converter
+from .errors import PayloadError, kind_of
+
+_NUMBERS = Kept(items=Kept([int, float]))
 
 
-def array_converter(kind: Any, each: list[Converter | None]) -> Converter | None:
-    """Return the converter to a list, set or tuple. `each` has one for all items, or one for each position."""
-    has_classes, convert = any(each), each[0] if len(each) == 1 else None
-    if kind is list and not has_classes:
-        return None
+def array_conversion(kind: type, each: Conversion) -> Conversion:
+    """Return the conversion to a list, a set or a tuple of any length."""
+    kept = Kept([list]) if each is ANYTHING else Kept(items=each.kept)
+    are_floats = each.kept.types == {float}
 
-    def make(value: Any) -> Any:
+    def convert(value: Any) -> Any:
         if type(value) is not list:
-            if has_classes and type(value) is not dict and value != "":
-                raise PayloadError(f"{{item}} must be a JSON array, got {kind_of(value)}")
-            return value
-        if convert is not None:
-            value = convert_items(convert, value)
-        elif has_classes:
-            if len(value) != len(each):
-                raise PayloadError(f"{{item}} must have {len(each)} items, got {len(value)}")
-            value = convert_positions(each, value)
+            raise _no_array(value, kind)
+        if not kept.includes(value):
+            value = (are_floats and _as_floats(value)) or _items(map(each.convert, value))
         try:
             return value if kind is list else kind(value)
         except TypeError:
             raise PayloadError("{item} must have only items that can be in a set") from None
 
-    return make
+    return Conversion(convert, kept if kind is list else Kept())
 
 
-def tuple_converter(each: list[Converter | None], length: int | None) -> Converter:
-    """Return the converter to a tuple. It also takes a named tuple, which is stored as an object."""
-    convert = array_converter(tuple, each)
-    assert convert is not None
+def tuple_conversion(positions: list[Conversion]) -> Conversion:
+    """Return the conversion to a tuple with one item for each position."""
+    converters = [one.convert for one in positions]
 
-    def make(value: Any) -> Any:
-        if type(value) is not dict:
-            return convert(value)
-        # Another object must not pass as it is, because a handler that unpacks it would get its keys.
-        if each and len(value) not in (0, length):
-            raise PayloadError("{item} must be a JSON array, got dict")
-        return convert(list(value.values()))
+    def convert(value: Any) -> Any:
+        if type(value) is not list:
+            raise _no_array(value, tuple)
+        if len(value) != len(converters):
+            raise PayloadError(f"{{item}} must have {len(converters)} items, got {len(value)}")
+        return tuple(_items(map(call, converters, value)))
 
-    return make
+    return Conversion(convert)
 
 
-def object_converter(convert: Converter) -> Converter:
-    """Return the converter to a dict whose values need one."""
-
-    def make(value: Any) -> Any:
-        if type(value) is not dict:
-            raise PayloadError(f"{{item}} must be a JSON object, got {kind_of(value)}")
-        return convert_values(convert, value)
-
-    return make
+def _as_floats(items: list[Any]) -> list[float] | None:
+    """Convert a series of numbers at once. Return None if an item needs a closer look."""
+    with suppress(OverflowError):
+        if _NUMBERS.includes(items) and (floats := list(map(float, items))) == items:
+            return floats
+    return None
 
 
-def convert_items(convert: Converter, items: list[Any]) -> list[Any]:
-    """Convert each item of an array."""
+def _items(converted: Iterator[Any]) -> list[Any]:
     done: list[Any] = []
     try:
-        for item in items:
-            done.append(convert(item))
+        done.extend(converted)
     except PayloadError as error:
         error.within(len(done))
         raise
     return done
 
 
-def convert_positions(converters: list[Converter | None], items: Iterable[Any]) -> list[Any]:
-    """Convert the items of an array, each with its own converter. Further items stay as they are."""
-    done = list(items)
-    for at, convert in enumerate(converters[: len(done)]):
-        try:
-            done[at] = done[at] if convert is None else convert(done[at])
-        except PayloadError as error:
-            error.within(at)
-            raise
-    return done
+def _no_array(value: Any, kind: type) -> PayloadError:
+    # The order of an object's keys means nothing, so its values must not become the items of a tuple.
+    advice = "; declare a NamedTuple to read an object" if kind is tuple and type(value) is dict else ""
+    return PayloadError(f"{{item}} must be a JSON array, got {kind_of(value)}{advice}")
 
 
-def convert_values(convert: Converter, entries: dict[str, Any]) -> dict[str, Any]:
-    """Convert each value of an object."""
+def object_conversion(make: Converter | None, keys: Converter | None, values: Conversion) -> Conversion:
+    """Return the conversion to a dict. Without `keys`, its keys stay text. `make` turns it into another mapping."""
+    kept = Kept([dict]) if values is ANYTHING else Kept(values=values.kept)
+
+    def convert(value: Any) -> Any:
+        if type(value) is not dict:
+            raise PayloadError(f"{{item}} must be a JSON object, got {kind_of(value)}")
+        if not kept.includes(value):
+            value = _convert_values(values.convert, value)
+        if keys is not None:
+            value = _convert_keys(keys, value)
+        return value if make is None else make(value)
+
+    return Conversion(convert, kept if make is None and keys is None else Kept())
+
+
+def _convert_values(convert: Converter, entries: dict[str, Any]) -> dict[str, Any]:
     try:
         return {key: convert(one) for key, one in entries.items()}
     except PayloadError as error:
@@ -93,14 +94,27 @@ def convert_values(convert: Converter, entries: dict[str, Any]) -> dict[str, Any
         raise
 
 
-def convert_fields(converters: dict[str, Converter], fields: dict[str, Any], owner: str) -> dict[str, Any]:
-    """Return a copy of an object with these fields converted."""
-    done = fields.copy()
-    for name, convert in converters.items():
-        if name in done:
+def _convert_keys(convert: Converter, entries: dict[str, Any]) -> dict[Any, Any]:
+    done = {convert(key): one for key, one in entries.items()}
+    if len(done) < len(entries):
+        raise PayloadError("{item} must have different keys, but two of them are the same after their conversion")
+    return done
+
+
+def fields_converter(fields: dict[str, Conversion], owner: str) -> Callable[[dict[str, Any]], dict[str, Any]]:
+    """Return a function that converts these fields of an object. Other fields stay as they are."""
+    kept = {name: one.kept for name, one in fields.items()}
+    converters = {name: one.convert for name, one in fields.items()}
+
+    def convert_fields(value: dict[str, Any]) -> dict[str, Any]:
+        names = fields_to_convert(value, kept)
+        done = value.copy() if names else value
+        for name in names:
             try:
-                done[name] = convert(done[name])
+                done[name] = converters[name](value[name])
             except PayloadError as error:
                 error.within(name, owner)
                 raise
-    return done
+        return done
+
+    return convert_fields

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Self, TypeAlias
 
-Converter: TypeAlias = Callable[[Any], Any]
+from .conversions import Converter
 
 Step: TypeAlias = str | int | None
 """A field's name, an item's position, or None for a key of a dict. Such keys are data, for example mail addresses."""
@@ -53,6 +52,8 @@ class WrongValue(PayloadError):
 
 def kind_of(value: Any) -> str:
     """Describe a JSON value without showing it."""
+    if value is None:
+        return "NoneType; add | None to the annotation if the value can be missing"
     return f"{'other' if value.strip() else 'empty'} text" if type(value) is str else type(value).__name__
 
 

@@ -2,44 +2,47 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import sys
 import types
 import typing
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any, NoReturn, TypeAlias
 
 from ..._core import dump_json, load_json
 from ...errors import ConfigError
 from .annotations import (
     aliased,
     class_of,
+    extra_hint,
     field_hints,
+    fields_without_init,
     is_named_tuple,
+    is_record,
     is_struct,
     is_typed_dict,
-    required_fields,
     unwrapped,
 )
-from .containers import array_converter, convert_fields, object_converter, tuple_converter
-from .errors import Converter, PayloadError, WrongValue
+from .containers import array_conversion, object_conversion, tuple_conversion
+from .conversions import ANYTHING, Conversion, Converter
+from .errors import PayloadError, checked
+from .plain_values import PLAIN, plain_conversion
 from .pydantic_payloads import is_pydantic, pydantic_decoder
-from .refusals import Refusal, parsed, refusal
-from .scalars import convert_with_digits, member_converter, scalar_converter
-from .text_values import with_text
-from .unions import union_converter
+from .records import dataclass_converter, named_tuple_converter, typed_dict_converter
+from .refusals import parsed, refusal
+from .scalars import convert_with_digits, literal_conversion, scalar_converter, unsupported
+from .shapes import describe_type
+from .unions import optional_conversion, union_conversion
 
 Decoder: TypeAlias = Callable[[Any], Any]
 """A function from stored text (str) or bytes to a value."""
 
-Seen: TypeAlias = dict[Any, Callable[[Any], Any]]
-"""The converters of the classes that an annotation contains."""
-
-PLAIN = (dict, list, str, int, float, bool, object, Any, None, type(None))
+Seen: TypeAlias = dict[Any, Conversion]
+"""The conversions of the classes that an annotation contains."""
 
 
 def decoder_of(type_: Any) -> Decoder | None:
@@ -58,9 +61,7 @@ def decoder_of(type_: Any) -> Decoder | None:
     if (decode := _library_decoder(type_)) is not None:
         return _reporting(decode, type_)
     seen: Seen = {}
-    convert = _value_converter(type_, seen)
-    if convert is None:
-        return load_json
+    convert = _conversion(type_, seen).convert
     if Decimal in seen:
         return _reporting(partial(convert_with_digits, convert))
     return _reporting(convert, load=load_json)
@@ -92,59 +93,60 @@ def _library_decoder(type_: Any) -> Decoder | None:
     return sys.modules["msgspec"].json.Decoder(type_).decode if is_struct(type_) else None
 
 
-def _value_converter(type_: Any, seen: Seen) -> Converter | None:
-    """Return the converter of a payload or a field. It also reads numbers and booleans from text."""
-    return with_text(type_, converter_of(type_, seen))
-
-
-def _field_converters(type_: type, hints: dict[str, Any], seen: Seen) -> dict[str, Converter]:
-    converters = {}
-    for name, hint in hints.items():
-        try:
-            convert = _value_converter(hint, seen)
-        except ConfigError as error:
-            raise ConfigError(f"field {type_.__name__}.{name}: {error}") from None
-        if convert is not None:
-            converters[name] = convert
-    return converters
-
-
-def converter_of(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:
-    """Return a function from decoded JSON to a value of the type. None means that no conversion is needed."""
+def _conversion(type_: Any, seen: Seen) -> Conversion:
+    """Return the conversion from decoded JSON to a value of the type."""
     type_ = unwrapped(type_)
     origin = typing.get_origin(type_) or type_
-    if origin in (types.UnionType, typing.Union):
+    if origin is Any or origin is object:
+        return ANYTHING
+    if origin is typing.Union or _is_plain(type_):
         return _union(type_, seen)
     if origin in (list, tuple, set, frozenset, Sequence):
-        return _collection(list if origin is Sequence else origin, typing.get_args(type_), seen)
+        return _collection(list if origin is Sequence else origin, type_, seen)
     is_generic_mapping = origin is not type_ and issubclass(class_of(type_), Mapping) and not is_typed_dict(type_)
     if origin in (dict, Mapping) or is_generic_mapping:
-        return _mapping(typing.get_args(type_), seen)
+        return _mapping(origin, typing.get_args(type_), seen)
     if origin is typing.Literal:
-        return member_converter(
-            [one for one in typing.get_args(type_) if isinstance(one, enum.Enum)], lambda value: value
-        )
-    if type_ in PLAIN or isinstance(type_, typing.TypeVar):
-        return None
+        return literal_conversion(type_)
     if type_ not in seen:
         # A class that contains itself finds its converter here later.
-        seen[type_] = lambda value: seen[type_](value)
-        seen[type_] = _class(type_, seen)
+        seen[type_] = Conversion(lambda value: seen[type_].convert(value))
+        seen[type_] = Conversion(_class(type_, seen)) if aliased(type_) is None else _conversion(aliased(type_), seen)
     return seen[type_]
 
 
-def _class(type_: Any, seen: Seen) -> Callable[[Any], Any]:
-    if aliased(type_) is not None:
-        return _value_converter(aliased(type_), seen) or (lambda value: value)
+def _is_plain(type_: Any) -> bool:
+    return isinstance(type_, type) and type_ in PLAIN
+
+
+def _class(type_: Any, seen: Seen) -> Converter:
     if (decode := _library_decoder(type_)) is not None:
         return _through_text(type_, decode)
-    if dataclasses.is_dataclass(class_of(type_)):
-        return _dataclass(class_of(type_), field_hints(type_), seen)
-    if is_named_tuple(type_):
-        return _named_tuple(class_of(type_), field_hints(type_), seen)
+    if not is_record(type_):
+        return scalar_converter(type_)
     if is_typed_dict(type_):
-        return _typed_dict(class_of(type_), field_hints(type_), seen)
-    return scalar_converter(type_)
+        return typed_dict_converter(class_of(type_), _fields(type_, seen), _conversion(extra_hint(type_), seen))
+    converter = named_tuple_converter if is_named_tuple(type_) else dataclass_converter
+    return converter(class_of(type_), _fields(type_, seen))
+
+
+def _fields(type_: Any, seen: Seen) -> dict[str, Conversion]:
+    """Return the conversions of a record's fields."""
+    kind, hints, later, found = class_of(type_), field_hints(type_), fields_without_init(type_), {}
+    for name, hint in hints.items():
+        trial = dict(seen) if name in later else seen  # A failure must not leave a half-made conversion behind.
+        try:
+            found[name] = _conversion(hint, trial)
+            seen |= trial
+        except ConfigError as error:
+            if name not in later:
+                raise ConfigError(f"field {kind.__name__}.{name}: {error}") from None
+            found[name] = Conversion(partial(_refuse, f"cannot convert {{name}}: {error}"))
+    return found
+
+
+def _refuse(text: str, value: Any) -> NoReturn:
+    raise PayloadError(text)
 
 
 def _through_text(type_: Any, decode: Decoder) -> Converter:
@@ -160,123 +162,49 @@ def _through_text(type_: Any, decode: Decoder) -> Converter:
     return make
 
 
-def _union(type_: Any, seen: Seen) -> Callable[[Any], Any] | None:
-    others = [one for one in typing.get_args(type_) if one is not type(None)]
-    converters = [converter_of(one, seen) for one in others]
-    convert = converters[0]
-    if len(others) > 1 and any(converters):
-        convert = union_converter(type_, list(zip(others, converters, strict=True)))
-        if len(others) == len(typing.get_args(type_)):
-            return convert
-    if convert is None:
+def _union(type_: Any, seen: Seen) -> Conversion:
+    members = [unwrapped(one) for one in typing.get_args(type_) or [type_]]
+    if all(map(_is_plain, members)):
+        return plain_conversion(members)
+    others = [one for one in members if one is not types.NoneType]
+    # The plain members read text together, so that "1" is an int whatever their order is.
+    plain = plain_conversion(list(filter(_is_plain, others)))
+    choices = [(one, plain if _is_plain(one) else _conversion(one, seen)) for one in others]
+    conversion = union_conversion(type_, choices) if len(choices) > 1 else choices[0][1]
+    return conversion if len(others) == len(members) else optional_conversion(conversion)
+
+
+def _collection(kind: type, type_: Any, seen: Seen) -> Conversion:
+    arguments = typing.get_args(type_)
+    if any(getattr(one, "__unpacked__", False) for one in arguments):
+        raise unsupported(type_)
+    # `tuple[()]` has no arguments either, but it has the attribute.
+    if kind is tuple and hasattr(type_, "__args__") and ... not in arguments:
+        return tuple_conversion([_conversion(one, seen) for one in arguments])
+    return array_conversion(kind, _conversion(arguments[0], seen) if arguments else ANYTHING)
+
+
+def _mapping(kind: Any, arguments: tuple[Any, ...], seen: Seen) -> Conversion:
+    arguments += (int,) if kind is Counter else ()
+    keys, values = arguments if len(arguments) == 2 else (Any, Any)
+    make = checked(partial(defaultdict, None) if kind is defaultdict else kind, f"a value of {kind.__name__}")
+    return object_conversion(None if issubclass(dict, kind) else make, _keys(keys, seen), _conversion(values, seen))
+
+
+def _keys(type_: Any, seen: Seen) -> Converter | None:
+    """Return the converter of a dict's keys, or None if they stay text."""
+    conversion = ANYTHING if type_ is Hashable else _conversion(type_, seen)
+    if str in conversion.kept.types:
         return None
+    converters = [conversion.convert]
+    if issubclass(class_of(unwrapped(type_)), enum.Enum):
+        converters.append(lambda key: conversion.convert(plain_conversion([int]).convert(key)))
+    problem = f"the keys of {{item}} must be values of {describe_type(type_)}"
 
-    def make(value: Any) -> Any:
-        try:
-            return None if value is None else convert(value)
-        except WrongValue:
-            if type(value) is str and not value.strip():  # An empty cell of CSV.
-                return None
-            raise
+    def convert(key: str) -> Any:
+        for one in converters:
+            with suppress(PayloadError):
+                return one(key)
+        raise PayloadError(problem)
 
-    return make
-
-
-def _collection(kind: Any, type_args: tuple[Any, ...], seen: Seen) -> Converter | None:
-    length = len(type_args) if kind is tuple and type_args and type_args[-1] is not ... else None
-    each = [converter_of(one, seen) for one in type_args[: length or 1]]
-    return tuple_converter(each, length) if kind is tuple else array_converter(kind, each)
-
-
-def _mapping(type_args: tuple[Any, ...], seen: Seen) -> Converter | None:
-    convert = converter_of(type_args[1], seen) if len(type_args) == 2 else None
-    return None if convert is None else object_converter(convert)
-
-
-def _dataclass(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
-    create = _by_arguments(type_, {one.name: hints[one.name] for one in dataclasses.fields(type_) if one.init}, seen)
-    later: dict[str, Converter | None] = {}
-    for one in dataclasses.fields(type_):
-        if not one.init:
-            with suppress(ConfigError):
-                # A failure must not leave a half-made converter behind.
-                trial = dict(seen)
-                later[one.name] = _value_converter(hints[one.name], trial)
-                seen |= trial
-
-    def make(value: Any) -> Any:
-        made = create(value)
-        for name in later.keys() & value.keys():
-            _set_field(made, name, value[name], later[name])
-        return made
-
-    return make if later else create
-
-
-def _set_field(made: Any, name: str, value: Any, convert: Converter | None) -> None:
-    """Set a field with `init=False`. If the class has made the same value, that one stays."""
-    with suppress(ValueError, TypeError, AttributeError):  # The class has its own value, which JSON cannot replace.
-        if hasattr(made, name) and dump_json(getattr(made, name)) == dump_json(value):
-            return
-        try:
-            value = value if convert is None else convert(value)
-        except PayloadError:
-            if value in (None, ""):
-                return
-        object.__setattr__(made, name, value)
-
-
-def _named_tuple(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
-    create = _by_arguments(type_, hints, seen)
-
-    def make(value: Any) -> Any:
-        if type(value) is list and len(value) > len(hints):
-            raise PayloadError(f"{{item}} must have at most {len(hints)} items for {type_.__name__}, got {len(value)}")
-        return create(dict(zip(hints, value, strict=False)) if type(value) is list else value)
-
-    return make
-
-
-def _by_arguments(type_: type, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
-    """Return a function that passes the fields of a JSON object to the class."""
-    converters = _field_converters(type_, hints, seen)
-    known, required, owner = frozenset(hints), required_fields(type_), type_.__name__
-
-    def make(value: Any) -> Any:
-        if type(value) is not dict:
-            raise _no_object(value, type_)
-        # A newer publisher may have added fields.
-        fields = value if value.keys() <= known else {name: one for name, one in value.items() if name in known}
-        if converters:
-            fields = convert_fields(converters, fields, owner)
-        try:
-            return type_(**fields)
-        except Exception as error:
-            if type(error) is TypeError and not required <= value.keys():
-                raise Refusal(error, type_, value, _missing(required, value, type_)) from None
-            raise refusal(error, type_, value)  # noqa: B904 - it can be the same error
-
-    return make
-
-
-def _typed_dict(type_: Any, hints: dict[str, Any], seen: Seen) -> Callable[[Any], Any]:
-    required, converters = required_fields(type_), _field_converters(type_, hints, seen)
-
-    def make(value: Any) -> Any:
-        if type(value) is not dict:
-            raise _no_object(value, type_)
-        if not required <= value.keys():
-            raise PayloadError(_missing(required, value, type_))
-        return convert_fields(converters, value, type_.__name__)
-
-    return make
-
-
-def _missing(required: set[str], value: dict[str, Any], type_: Any) -> str:
-    names = sorted(required - value.keys())
-    verb = "is" if len(names) == 1 else "are"
-    return f"the payload must have all fields of {type_.__name__}, but {', '.join(names)} {verb} missing"
-
-
-def _no_object(value: Any, type_: Any) -> PayloadError:
-    return PayloadError(f"the payload must be a JSON object for {type_.__name__}, got {type(value).__name__}")
+    return convert

@@ -7,6 +7,7 @@ import json
 import math
 import re
 import sys
+import typing
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
@@ -15,11 +16,14 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from ..._core import dump_json
+from ..._core import Kept, dump_json
 from ...encoding.json_forms import is_kind
 from ...errors import ConfigError
 from .annotations import class_of
-from .errors import Converter, checked
+from .conversions import Conversion, Converter
+from .errors import PayloadError, WrongValue, checked
+from .plain_values import PLAIN, plain_conversion
+from .shapes import describe_type
 
 # The digits of each float in the current payload, by the float's id.
 _digits: ContextVar[dict[int, str]] = ContextVar("digits")
@@ -54,7 +58,7 @@ def scalar_converter(type_: Any) -> Converter:
     kind: Any = class_of(type_)
     if issubclass(kind, enum.Enum):
         others = [one for one in kind if type(one.value) not in (str, int, float)]
-        return checked(member_converter(others, kind) or kind, f"a value of {kind.__name__}")
+        return checked(_by_json(others, kind) if others else kind, f"a value of {kind.__name__}")
     if issubclass(kind, date | time):
         return _moment(kind)
     if kind is Decimal:
@@ -63,7 +67,7 @@ def scalar_converter(type_: Any) -> Converter:
         return checked(lambda value: UUID(str.strip(value).lower()), "a UUID")
     if issubclass(kind, str | int | float) or any(is_kind(kind, "numpy", name) for name in ("number", "datetime64")):
         return checked(_subclass(kind), f"a value of {kind.__name__}")
-    raise _unsupported(type_)
+    raise unsupported(type_)
 
 
 def _moment(kind: Any) -> Converter:
@@ -84,14 +88,13 @@ def _subclass(kind: Any) -> Converter:
     """Return a function that calls a class of text or numbers, but only with a value that it keeps whole."""
     is_whole = issubclass(kind, int) or is_kind(kind, "numpy", "integer")
     is_number = issubclass(kind, int | float) or is_kind(kind, "numpy", "number")
+    number = plain_conversion([int if is_whole else float]).convert
 
     def make(value: Any) -> Any:
-        if value is None:
-            return None
         if type(value) is str or (type(value) is int and not is_number):
             return kind(value)
-        if is_number and isinstance(value, int | float) and value == (int(value) if is_whole else float(value)):
-            made = kind(value)
+        if is_number:
+            made = kind(number(value))
             if is_whole or not math.isinf(abs(made)):
                 return made
         raise ValueError
@@ -99,16 +102,37 @@ def _subclass(kind: Any) -> Converter:
     return make
 
 
-def member_converter(members: list[enum.Enum], other: Converter) -> Converter | None:
+def literal_conversion(type_: Any) -> Conversion:
+    """Return the conversion to one of the values of a `Literal`. Its numbers and booleans are also read from text."""
+    choices, expected = typing.get_args(type_), f"a value of {describe_type(type_)}"
+    texts = {one for one in choices if type(one) is str}
+    others = {(type(one), one) for one in choices if type(one) in PLAIN and type(one) is not str}
+    readers = [plain_conversion([kind]).convert for kind in PLAIN if kind in dict(others)]
+    members = [one for one in choices if isinstance(one, enum.Enum)]
+
+    def convert(value: Any) -> Any:
+        if type(value) is str and value in texts:
+            return value
+        for read in readers:
+            with suppress(PayloadError):
+                if (type(made := read(value)), made) in others:
+                    return made
+        raise WrongValue(expected, value)
+
+    return Conversion(_by_json(members, convert)) if members else Conversion(convert, Kept(texts=texts))
+
+
+def _by_json(members: list[enum.Enum], other: Converter) -> Converter:
     """Return a function that finds these members of enums by their JSON, and passes other values to `other`."""
     known = {}
     for member in members:
-        with suppress(TypeError):
+        with suppress(TypeError, ValueError):
             known[dump_json(member)] = member
-    return (lambda value: known[text] if (text := dump_json(value)) in known else other(value)) if known else None
+    return lambda value: known[text] if (text := dump_json(value)) in known else other(value)
 
 
-def _unsupported(type_: Any) -> ConfigError:
+def unsupported(type_: Any) -> ConfigError:
+    """Return the error for an annotation to which no JSON can be converted."""
     name = getattr(type_, "__name__", type_)
     if getattr(type_, "__module__", "").partition(".")[0] in sys.stdlib_module_names:
         advice = "a JSON type such as str or float. A pydantic model can also have fields such as timedelta and bytes"

@@ -7,7 +7,7 @@ import re
 import sys
 import types
 import typing
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import date, time
 from decimal import Decimal
@@ -16,17 +16,8 @@ from uuid import UUID
 
 from ..._core import dump_json, load_json
 from .annotations import aliased, class_of, field_hints, is_record, is_struct, unwrapped
-from .errors import PayloadError, Step, WrongValue
+from .plain_values import PLAIN
 from .pydantic_payloads import is_pydantic
-
-# The JSON values that an annotation takes. Text can be a cell of CSV, and NaN is stored as null.
-_SCALARS: dict[Any, tuple[type, ...]] = {
-    bool: (bool, str),
-    int: (int, str),
-    float: (float, int, str, types.NoneType),
-    str: (str,),
-    types.NoneType: (types.NoneType,),
-}
 
 
 @dataclass(eq=False, slots=True)
@@ -47,50 +38,24 @@ class Shape:
     is_checked: bool = False
     hint: Any = None
 
-    def fits(self, value: Any) -> bool:
-        """Return False if a converter would let a value pass that its annotation does not allow."""
-        kind, parts = self.kind, self.parts
-        if kind == "scalar":
-            return type(value) in _SCALARS[self.values[0]]
-        if kind == "choice":
-            return dump_json(value) in self.values
-        if kind == "union":
-            return any(part.fits(value) for part in parts.values())
-        if kind == "list":
-            return type(value) is list and all(map(parts[0].fits, value))
-        if kind == "tuple":
-            return type(value) is list and len(value) == len(parts) and all(map(Shape.fits, parts.values(), value))
-        if kind == "dict":
-            return type(value) is dict and all(map(parts[0].fits, value.values()))
-        if kind == "record" and not self.is_checked:
-            return type(value) is dict and all(parts[name].fits(value[name]) for name in value.keys() & parts.keys())
-        return True
-
-    def misfit(self, value: Any) -> PayloadError:
-        """Return the error for a value that does not fit. It names the innermost wrong part."""
-        kind, parts = self.kind, self.parts
-        inner: Iterable[tuple[Step, Shape, Any]] = ()
-        if kind == "union":
-            if (part := next((one for one in parts.values() if one.holds(value)), None)) is not None:
-                return part.misfit(value)
-        elif kind == "record" and self.holds(value):
-            inner = ((name, part, value[name]) for name, part in parts.items() if name in value)
-        elif kind == "dict" and self.holds(value):
-            inner = ((None, parts[0], one) for one in value.values())
-        elif self.holds(value):
-            inner = ((at, parts[at if kind == "tuple" else 0], one) for at, one in enumerate(value))
-        for step, part, item in inner:
-            if not part.fits(item):
-                return part.misfit(item).within(step, class_of(self.hint).__name__)
-        return WrongValue(f"a value of {describe_type(self.hint)}", value)
-
-    def holds(self, value: Any) -> bool:
-        """Return True if this is a container, and the value is one of its kind. It ignores the items."""
+    def may_take(self, given: type) -> bool:
+        """Return False if no JSON value of this type can have this shape."""
         if self.kind == "union":
-            return any(part.holds(value) for part in self.parts.values())
-        if type(value) is list:
-            return self.kind == "list" or (self.kind == "tuple" and len(value) == len(self.parts))
-        return type(value) is dict and self.kind in ("dict", "record")
+            return any(part.may_take(given) for part in self.parts.values())
+        if self.is_checked or self.kind in ("any", "choice"):
+            return True
+        if self.kind in ("scalar", "text"):
+            return given not in (list, dict)
+        return given is (list if self.kind in ("list", "tuple") else dict)
+
+    def is_json(self) -> bool:
+        """Return True if the annotation has only the types of JSON, so that no class can be mistaken for another."""
+        if self.kind == "choice":
+            choices = typing.get_args(self.hint)
+            return bool(choices) and not any(isinstance(one, enum.Enum) for one in choices)
+        if self.kind in ("scalar", "text", "record", "tuple") or aliased(self.hint) is not None:
+            return self.kind == "scalar" and self.hint in PLAIN
+        return class_of(self.hint) not in (tuple, set, frozenset) and all(map(Shape.is_json, self.parts.values()))
 
     def covers(self, other: Shape, assumed: frozenset[tuple[Shape, Shape]] = frozenset()) -> bool:
         """Return True if the JSON of each value of `other` is also that of a value of this shape."""
@@ -161,5 +126,5 @@ def _plain_shape(type_: Any, seen: dict[Any, Shape]) -> Shape:
         return Shape("dict", parts={0: shape_of(arguments[1] if len(arguments) == 2 else Any, seen)})
     if issubclass(kind, date | time | UUID | Decimal):
         return Shape("text", [kind])
-    bases = [int] if issubclass(kind, enum.Flag) else [base for base in _SCALARS if issubclass(kind, base)]
+    bases = [int] if issubclass(kind, enum.Flag) else [base for base in (bool, *PLAIN) if issubclass(kind, base)]
     return Shape("scalar", bases[:1]) if bases else Shape()
