@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import gc
 import logging
+import sqlite3
 import time
 from collections.abc import Callable, Coroutine, Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -15,7 +17,7 @@ from typing import Annotated, Any
 import pytest
 from typer.testing import CliRunner
 
-from rqfast import LeaseLost, Message, SchemaError, StatementError, connect, connect_async
+from rqfast import Context, LeaseLost, Message, SchemaError, StatementError, Worker, connect, connect_async
 from rqfast.call_future import wait_until_done
 from rqfast.cli.app import make_app
 from rqfast.inbox.columns import Attempt, Column, Group, Id, LockedUntil, Payload, ProcessedAt, RetryAt
@@ -415,6 +417,35 @@ async def test_the_claims_in_flight_share_the_limit_on_large_rows(table: Table) 
     async with table.feed() as feed:
         taken = [len(await feed.claim(100, waits=False, ahead_of=in_flight)) for in_flight in (400, 200, 100)]
     assert taken == [4, 8, 16]
+
+
+@pytest.mark.virtual_time
+@on_loop
+async def test_no_column_loses_bytes(table: Table) -> None:
+    table.make("CREATE TABLE {table}(id INTEGER PRIMARY KEY, locked_until REAL, payload TEXT, note TEXT, day DATE)")
+    values = "1, NULL, CAST(x'22ff22' AS TEXT), 'a'||char(0)||'b', '31.01.2026'"
+    table.database.execute(f"INSERT INTO {table.name} VALUES({values})", ())
+    async with table.feed(Inbox.describe(table.name, id="id", locked_until="locked_until", payload="payload")) as feed:
+        (row,) = await take(feed)
+        assert (row.raw, row.row["note"], row.row["day"]) == (b'"\xff"', "a\0b", "31.01.2026")
+
+
+@pytest.mark.parametrize("encoding", ["UTF-8", "UTF-16le", "UTF-16be"])
+def test_a_file_in_each_encoding_of_sqlite(tmp_path: Path, encoding: str) -> None:
+    with closing(sqlite3.connect(tmp_path / "q.db")) as database:
+        database.executescript(f"""
+            PRAGMA encoding='{encoding}';
+            CREATE TABLE jobs(id INTEGER PRIMARY KEY, target TEXT, payload TEXT, locked_until REAL);
+            INSERT INTO jobs(target, payload) VALUES('crm', '"Zoë"'), ('crm', '"Ann"')""")
+    jobs = Inbox.describe("jobs", id="id", fifo_group="target", payload="payload", locked_until="locked_until")
+    worker, found = Worker(tmp_path / "q.db"), []
+
+    @worker.subscriber(jobs.group("crm"))
+    async def handle(name: str, ctx: Context) -> None:
+        found.append((ctx.group, name))
+
+    worker.run(burst=True)
+    assert found == [("crm", "Zoë"), ("crm", "Ann")]
 
 
 @pytest.mark.virtual_time

@@ -34,7 +34,6 @@ class Query(Generic[R]):
         statements: `[text, *parameters]` of each statement.
         answer: turns the rows of all statements into the result.
         is_weak: whether the rows may be slightly out of date.
-        has_blobs: whether rqlite must return a blob as a list of its bytes. Its base64 cannot be told from text.
         may_be_slow: whether its time can grow with the data. It is not sent twice, and quick reads do not wait for it.
         follows_writes: whether it waits for the writes in flight, which can be applied even after their timeout.
     """
@@ -43,7 +42,6 @@ class Query(Generic[R]):
     statements: Rows
     answer: Callable[[list[Rows]], R]
     is_weak: bool = False
-    has_blobs: bool = False
     may_be_slow: bool = False
     follows_writes: bool = False
 

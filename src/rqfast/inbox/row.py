@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any
@@ -131,13 +132,22 @@ def _parse_time(text: str) -> Any:
 
 
 def parse_quoted(text: str | None) -> Any:
-    """Parse the result of SQLite's quote(). A text that starts with "t" was not quoted."""
+    """Parse the result of SQLite's quote(). A text follows a "t", or its hex digits follow an "h".
+
+    A text that is not UTF-8 becomes bytes.
+    """
     if text is None or text == "NULL":
         return None
     if text.startswith("t"):
         return text[1:]
     if text.startswith("'"):
         return text[1:-1].replace("''", "'")
+    if text.startswith("h"):
+        data = bytes.fromhex(text[1:])
+        try:
+            return data.decode("utf-8-sig" if data.startswith(BOM_UTF8) else "utf-16")
+        except UnicodeDecodeError:
+            return data.removeprefix(BOM_UTF8)
     if text.startswith(("X'", "x'")):
         return bytes.fromhex(text[2:-1])
     try:

@@ -37,6 +37,8 @@ PARKED = "__parked__"
 # Lease ends that differ by less are equal. JSON may round the numbers.
 TOLERANCE = "5e-7"
 EMPTY = "''"
+# The roles whose columns have only numbers, times and tokens.
+BOOKKEEPING = ("priority", "retry_at", "attempt", "locked_until", "token", "processed_at")
 
 # `hidden` is 1 for the hidden columns of a virtual table, and 2 or 3 for generated columns.
 TABLE_COLUMNS = (
@@ -341,12 +343,17 @@ class InboxStatements:
         return f"(json_array(json({parts['lost_list']}),{parts['turn']},{ids},json(({rows}))))"
 
     def _value(self, column: str) -> str:
-        name = quote(column)
-        roles = self.inbox.roles
-        if column in (roles["id"], roles["payload"], roles.get("group")):
-            # quote() stops at a NUL character.
-            return f"iif(typeof({name})='text','t'||{name},quote({name}))"
-        return f"quote({name})"
+        name, roles = quote(column), self.inbox.roles
+        if column in map(roles.get, BOOKKEEPING):
+            return f"quote({name})"
+        # quote() stops at a NUL character, and rqlite replaces bytes that are not UTF-8. An id must match its JSON.
+        # The byte order mark shows whether the file keeps its text as UTF-16.
+        plain, digits = f"'t'||{name}", f"'h'||hex(char(65279)||{name})"
+        text = plain if column == roles["id"] else digits
+        if column == roles["payload"]:
+            # Hex digits double the size, so a payload in ASCII goes without them. GLOB also stops at a NUL character.
+            text = f"iif({name} GLOB '*[^'||char(1)||'-~]*' OR instr({name},char(0)),{digits},{plain})"
+        return f"iif(typeof({name})='text',{text},quote({name}))"
 
     def _token_matches(self, row: str, token: str) -> str:
         if self.inbox.has("token"):

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+from operator import itemgetter
 from typing import Any, overload
 
 from .._core import Transaction
 from ..backends.base import Query, Rows
-from ..errors import InvalidMessage
+from ..dispatch.claims.jobs import Job
+from ..errors import InvalidMessage, StatementError
 from ..old_forms import is_real
+from ..sql.exact_rows import decoded, encoded_query, is_select, may_have_lost_bytes, right_width
 from ..sql.user_statements import check_statements, name_statements, split_script
 from .aio import AsyncTransport
 from .sync import Transport
+
+MAX_WIDTHS = 1024
+# The number of columns that a query had last time, by the hash of its text. A wrong number only costs a request.
+_widths: dict[int, int] = {}
 
 
 class Database:
@@ -52,7 +59,7 @@ class Database:
         await self._transport._dispatcher.submit(transaction, transaction)
 
     async def query(self, sql: str, *parameters: Any) -> list[list[Any]]:
-        """Run a read and return its rows. On rqlite, select a computed blob with `hex()`, or the server damages it."""
+        """Run a read and return its rows. A value is None, int, float, str or bytes, whatever its column declares."""
         rows: list[list[Any]] = await self._transport._read(self._query(sql, parameters))
         return rows
 
@@ -68,14 +75,41 @@ class Database:
         )
         return Transaction([], [], name_statements(checked, queue.prepare_statement))
 
-    def _query(self, sql: str, parameters: tuple[Any, ...]) -> Query[list[list[Any]]]:
+    def _query(self, sql: str, parameters: tuple[Any, ...]) -> Query[Rows] | Job[Rows]:
         [checked] = check_statements([[sql, *parameters]], "query", written=False)
-        statement = self._transport._operations.queue.prepare_statement(checked)
-        return Query(["query"], [statement], _with_bytes, has_blobs=True, may_be_slow=True)
+        queue = self._transport._operations.queue
+        statement = queue.prepare_statement(checked)
+        if queue.is_replicated and is_select(statement[0]):
+            return _read_exactly(*statement)
+        return Query(["query"], [statement], itemgetter(0), may_be_slow=True)
 
 
-def _with_bytes(results: list[Rows]) -> Rows:
-    return [[bytes(value) if type(value) is list else value for value in row] for row in results[0]]
+def _read_exactly(query: str, *parameters: Any) -> Job[Rows]:
+    """Read from rqlite. Only the database knows how many columns a query has, so a new query can need two requests."""
+    width, hex_texts = _widths.get(hash(query), 1), False
+    while True:
+        statement = [encoded_query(query, width, hex_texts), *parameters]
+        try:
+            rows: Rows = yield Query(["query"], [statement], _decoded_rows, may_be_slow=True)
+        except StatementError as error:
+            found = right_width(error.text)
+            if found is None or found == width:
+                raise
+            if len(_widths) >= MAX_WIDTHS:
+                _widths.clear()
+            width = _widths[hash(query)] = found
+        else:
+            if hex_texts or not may_have_lost_bytes(rows):
+                return rows
+            hex_texts = True
+
+
+def _decoded_rows(results: list[Rows]) -> Rows:
+    try:
+        return [list(map(decoded, row)) for row in results[0]]
+    except UnicodeDecodeError:
+        text = "a text in the result is not UTF-8"
+        raise StatementError(f"{text} (query); select it with CAST(.. AS BLOB)", text, "query") from None
 
 
 class BlockingDatabase(Database):

@@ -170,7 +170,7 @@ class RqliteBackend(Backend):
         return [(is_work, ready_at) for is_work, ready_at, _ in found]
 
     async def query(self, query: Query[R]) -> R:
-        path = READ_WEAK if query.is_weak else READ_SNAPSHOT + "&blob_array" * query.has_blobs
+        path = READ_WEAK if query.is_weak else READ_SNAPSHOT
         return await self._client.send_until_answered(
             path,
             query.statements,

@@ -32,7 +32,9 @@ R = TypeVar("R")
 
 # Writes avoid /db/request. It prepares each statement three times, and if one does not prepare, it still commits the
 # others (rqlite v10.2.7: `Store.RORWCount` in store/store.go, `DB.RequestWithContext` in db/db.go).
-EXECUTE = "/db/execute?transaction"
+# Without `norwtime`, rqlite parses a user's statement with a function such as date(), and prints it again with errors.
+# It swaps the numbers of `LIMIT 1, 2`, and takes a column `now` for the time (`Process` in command/sql/processor.go).
+EXECUTE = "/db/execute?transaction&norwtime"
 READ_WEAK = "/db/query?level=weak"
 READ_LINEARIZABLE = "/db/query?level=linearizable"
 # All statements read the same state of the database.
