@@ -125,9 +125,9 @@ def test_a_repeated_header_sets_the_order(skip, expected):
 def test_a_last_row_of_totals(monkeypatch):
     monkeypatch.setattr("rqfast.cli.publish.reading.source.BLOCK_SIZE", 4)
     text = "g,n\nTotal,1\nä,2\nTotal,3\n\n"
-    assert "line 4: the last row looks like totals" in publish(text, "--resume", "state").err
+    assert "line 4: the row looks like a footer" in publish(text, "--resume", "state").err
     assert len(stored("Total")) == 1
-    assert publish(text, "--resume", "state", "--format", "csv").ok
+    assert publish(text, "--resume", "state", "--as-is").ok
     assert [one.event["n"] for one in stored("Total")] == ["1", "3"]
 
 

@@ -13,7 +13,7 @@ SECTIONS = {
         "Database": ("--url", "--queue", "--create"),
         "Read a file or stdin": ("--file", "--format", "--encoding", "--delimiter", "--quoting", "--bytes"),
         "Fields of records": ("--group-field", "--key-field", "--dedup-field"),
-        "Run an import": ("--dry-run", "--resume", "--skip", "--reject", "--rate"),
+        "Run an import": ("--dry-run", "--resume", "--skip", "--reject", "--as-is", "--rate"),
         "Every message": (
             "--group-prefix", "--header", "--delay", "--expires", "--rank", "--priority", "--if-waiting", "--compress",
         ),

@@ -127,6 +127,9 @@ def publish(
         BytesAs | None,
         typer.Option("--bytes", help="Store the bytes in Parquet and Feather as UTF-8 text, or as Base64."),
     ] = None,
+    as_is: Annotated[
+        bool, typer.Option("--as-is", help="Also publish rows of CSV that look wrong, such as totals or the id 7.0.")
+    ] = False,
 ) -> None:
     """Publish one message and print its id. Without GROUP, publish one message per record of --file or stdin.
 
@@ -163,6 +166,7 @@ def publish(
             "--skip": skip or None,
             "--resume": resume,
             "--reject": reject,
+            "--as-is": as_is or None,
         }
         _check_single(group, event, file is not None or bool(context.args), reading)
         if if_waiting is not None and key is None:
@@ -196,7 +200,9 @@ def publish(
             raise InvalidUsage("--resume already knows which lines to skip; omit --skip")
         checkpoint.skip, checkpoint.is_read_only = skip, dry_run
         above = skip if resume is None else 0
-        reader = Reader(source, file_format, delimiter, group_field, quoting, key_field, dedup_field, above, bytes_as)
+        reader = Reader(
+            source, file_format, delimiter, group_field, quoting, key_field, dedup_field, above, bytes_as, as_is
+        )
         message_format = MessageFormat(reader, group_prefix, defaults)
         window = {} if resume is None else {"dedup_window": RESUME_DEDUP_WINDOW}
         with _open(url, queue, create, dry_run, compress, **window) as transport, closing(message_format):

@@ -16,6 +16,7 @@ from ....errors import RqfastError
 from ....texts.text import count
 from ...common.console import print_error
 from .csv_header import MAX_LINES, MAX_SIZE, Header, HeaderSearch, names_of, repeated_names
+from .float_ids import FloatIds
 from .records import (
     MAX_RECORD,
     TOO_LARGE,
@@ -35,7 +36,7 @@ QUOTES = (
 )
 
 
-def read_csv(blocks: Iterable[bytes], search: HeaderSearch, is_quote_guessed: bool) -> Iterator[Chunk]:
+def read_csv(blocks: Iterable[bytes], search: HeaderSearch, is_quote_guessed: bool, as_is: bool) -> Iterator[Chunk]:
     """Yield the rows below the header. If quotes are only a guess, TSV is refused where they may join separate rows."""
     csv.field_size_limit(2 * MAX_RECORD)
     batches = split_lines(blocks)
@@ -56,15 +57,17 @@ def read_csv(blocks: Iterable[bytes], search: HeaderSearch, is_quote_guessed: bo
         print_error(f"the header is in line {header.line}; ignoring the text above it")
     if is_damaged(first[above]):
         raise InvalidRecord(header.line, WRONG_ENCODING)
+    ids = FloatIds([] if as_is else search.fields, header.names)
     # Spreadsheets quote the cells of TSV, but databases do not.
-    table = _Table(header, search.quote, is_quote_guessed and header.delimiter == "\t")
+    table = _Table(header, search.quote, is_quote_guessed and header.delimiter == "\t", ids)
     yield from table.chunks(chain([first[above:]], batches))
 
 
 class _Table:
     """The rows from the header on."""
 
-    def __init__(self, header: Header, quote: str | None, is_quote_guessed: bool) -> None:
+    def __init__(self, header: Header, quote: str | None, is_quote_guessed: bool, ids: FloatIds) -> None:
+        self._ids = ids
         self._header = header
         self._width = header.plain_width
         self._quote = quote
@@ -129,8 +132,10 @@ class _Table:
                 raise ValueError(QUOTES)
             is_plain = len(row) == self._width and row[0].strip().casefold() not in self._header_cells
             cells = dict(zip(self._header.names, row)) if is_plain and line > self._header.line else self._cells(row)  # noqa: B905
+            if not cells:
+                return None
             # The slice is a copy. orjson allocates at least 1 KiB for each result.
-            return (line, orjson.dumps(cells, None, orjson.OPT_APPEND_NEWLINE)[:-1], line, None) if cells else None
+            return line, orjson.dumps(cells, None, orjson.OPT_APPEND_NEWLINE)[:-1], line, self._ids.cause(cells)
         except (TypeError, ValueError) as error:
             start, lines = self._batch
             text = b"".join(lines[line - start : next_line - start]).rstrip(b"\r\n")

@@ -1,18 +1,24 @@
-"""Notice last rows of CSV that are no data, such as sums or notes. Their shape shows that in any language."""
+"""Refuse last rows of CSV that are no data, such as sums or notes. Their shape shows that in any language."""
 
 from __future__ import annotations
 
 import math
 import re
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
 
 import orjson
 
-from ...common.console import print_error
-from .records import Chunk, Record
+from .records import AS_IS, Chunk, Record
 
-# A record whose first cell with text is the label of a spreadsheet's sums.
-TOTALS = re.compile(rb'(?i)\{("[^"]*":"",)*"[^"]*":" *(grand )?(totals?|sum):? *",')
+FOOTER = f"the row looks like a footer, such as totals or a note; remove it, or {AS_IS}"
+# The label of a spreadsheet's sums.
+TOTALS = re.compile(r"(?i)(grand )?(totals?|sum):?")
+AMOUNT = re.compile(r"(-?)[$€£¥]? ?(-?)(\d[\d.,' ]*?)(?:[.,](\d{1,2}|\d{4,}))? ?[$€£¥%]?")
+DIGITS = re.compile(r"\d+")
+# Names differ in their spaces, hyphens and accents, so these belong to the words.
+WORDS = re.compile(r"[^\W\d_][^\d:@]*")
 MAX_FOOTER = 10
 # The last rows are compared with at most this many rows or bytes.
 SAMPLE_ROWS = 1000
@@ -21,103 +27,130 @@ SAMPLE_SIZE = 1 << 20
 Row = dict[str, str]
 
 
-def refuse_totals(chunks: Iterable[Chunk]) -> Iterator[Chunk]:
-    """Pass the chunks on, but refuse a last row that calls itself the sums of the others."""
+def refuse_footer(chunks: Iterable[Chunk]) -> Iterator[Chunk]:
+    """Pass the chunks on, and mark the rows of a footer as bad.
+
+    A row that looks like a footer waits until an ordinary row follows it. Other rows do not wait, because the next
+    line of a pipe may never come.
+    """
+    body = _Body()
     held: list[Record] = []
     for last, found in chunks:
         records = held + found
-        held = [records.pop()] if records and TOTALS.match(records[-1][1]) else []
-        yield (held[0][0] - 1 if held else last), records
-    for number, text, line, _ in held:
-        yield last, [(number, text, line, "the last row looks like totals; remove it, or pass --format to publish it")]
+        if len(found) > MAX_FOOTER:
+            body.add(records[:-MAX_FOOTER])
+            held = []
+        for record in found[-MAX_FOOTER:]:
+            held.append(record)
+            # A note below the sums often has too few cells, so a bad row does not end a footer.
+            is_footer = body.is_footer(record) if _is_row(record) else len(held) > 1
+            passed = held[:-MAX_FOOTER] if is_footer else held
+            body.add(passed)
+            held = held[len(passed) :]
+        yield (held[0][0] - 1 if held else last), records[: len(records) - len(held)]
+    if held:
+        yield last, [(number, text, line, cause or FOOTER) for number, text, line, cause in held]
 
 
-def warn_of_footer(chunks: Iterable[Chunk]) -> Iterator[Chunk]:
-    """Pass the chunks on. At their end, warn if the last rows differ from the others as a footer does."""
-    sample: list[Record] = []
-    tail: list[Record] = []
-    size, rows = 0, 0
-    for last, found in chunks:
-        yield last, found
-        records = tail + [one for one in found if one[3] is None]
-        rows += len(records) - len(tail)
-        tail = records[-MAX_FOOTER:]
-        for record in records[:-MAX_FOOTER][: SAMPLE_ROWS - len(sample)]:
-            if size < SAMPLE_SIZE:
-                sample.append(record)
-                size += len(record[1])
-    known = [_filled(record) for record in sample + tail]
-    if count := _footer_size(known, is_complete=rows == len(known)):
-        place = f"line {tail[-1][2]} looks" if count == 1 else f"lines {tail[-count][2]} to {tail[-1][2]} look"
-        print_error(
-            f"{place} like a footer, such as totals or a note, but each row becomes a message; if it is one, remove it "
-            "from the file, and delete its messages"
-        )
+@dataclass(slots=True)
+class _Column:
+    """What the filled cells of a column have in common. `patterns` has its texts, with "9" for each number in them."""
 
+    filled: int = 0
+    patterns: set[str] = field(default_factory=set)
+    forms: set[str] = field(default_factory=set)
+    has_space: bool = False
+    numbers: list[float] = field(default_factory=list)
 
-def _filled(record: Record) -> Row:
-    return {name: text for name, cell in orjson.loads(record[1]).items() if (text := cell.strip())}
+    def add(self, cell: str) -> None:
+        self.filled += 1
+        if number := _number(cell):
+            self.numbers.append(number)
+        if (pattern := _pattern(cell)) not in self.patterns:
+            self.patterns.add(pattern)
+            self.forms.add(WORDS.sub("a", pattern))
+            self.has_space |= " " in cell
 
+    def oddness(self, label: str) -> int:
+        """Return 1 if a label has another form than each cell, and 2 if it also reads like words among codes."""
+        forms = self.forms
+        if not forms or WORDS.sub("a", _pattern(label)) in forms or len(forms) > max(1, self.filled // 3):
+            return 0
+        is_wordy = (" " in label and not self.has_space) or not any("a" in form for form in forms)
+        return 2 if is_wordy and all("9" in form for form in forms) else 1
 
-def _footer_size(rows: list[Row], is_complete: bool) -> int:
-    # The rows above must be the majority, or they would not show what is usual.
-    for count in range(min(MAX_FOOTER, max(len(rows) - 2, 0)), 0, -1):
-        body = _Body(rows[:-count], is_complete)
-        if all(body.doubts(row) >= 2 for row in rows[-count:]):
-            return count
-    return 0
+    def sum_signs(self, cell: str, is_complete: bool) -> int:
+        """Return 1 if a cell is the sum of the column, and 2 if that is unlikely to be chance."""
+        total = _number(cell)
+        if total is None or len(self.numbers) < 2:
+            return 0
+        if not is_complete:
+            return int(abs(total) > sum(map(abs, self.numbers)))
+        # Counters and quantities, such as 1, 2 and 3, often add up by chance.
+        is_small = total.is_integer() and abs(total) < 10
+        return math.isclose(total, sum(self.numbers)) * ((len(self.numbers) > 2) + (not is_small))
 
 
 class _Body:
-    """What the rows above a possible footer have in common. `is_complete` means that these are all of them."""
+    """The first rows of a file. They show what an ordinary row looks like."""
 
-    def __init__(self, rows: list[Row], is_complete: bool) -> None:
-        self._rows = rows
-        self._is_complete = is_complete
-        self._always_filled = set(rows[0]).intersection(*rows)
+    def __init__(self) -> None:
+        self._columns: defaultdict[str, _Column] = defaultdict(_Column)
+        self._rows = self._size = 0
+        self._is_complete = True
 
-    def doubts(self, row: Row) -> int:
-        """Count the signs that a row is a footer. Ordinary rows can have one of them."""
+    def add(self, records: list[Record]) -> None:
+        for record in records:
+            if self._rows >= SAMPLE_ROWS or self._size >= SAMPLE_SIZE:
+                self._is_complete = False
+                return
+            if _is_row(record):
+                text = record[1]
+                self._rows += 1
+                self._size += len(text)
+                for name, cell in _filled(orjson.loads(text)).items():
+                    self._columns[name].add(cell)
+
+    def is_footer(self, record: Record) -> bool:
+        """Return whether a row calls itself the sums, or has two signs of a footer. Ordinary rows can have one."""
+        cells = orjson.loads(record[1])
+        row = _filled(cells)
         if not row:
-            return 0
-        name, label = next(iter(row.items()))
-        above = [one[name] for one in self._rows if name in one]
-        if label in above or _number(label) is not None:
-            return 0
-        gaps = len(self._always_filled - row.keys())
-        is_lone = len(row) == 1 and gaps > 1
-        return bool(gaps) + is_lone + _oddness(label, above) + max(self._sum(name, row[name]) for name in row)
-
-    def _sum(self, name: str, cell: str) -> int:
-        """Return 1 if a cell is the sum of its column, and 2 if that is unlikely to be chance."""
-        total = _number(cell)
-        if total is None:
-            return 0
-        numbers = [number for one in self._rows if (number := _number(one.get(name, "")))]
-        if len(numbers) < 2:
-            return 0
-        if not self._is_complete:
-            return int(abs(total) > sum(map(abs, numbers)))
-        return math.isclose(total, sum(numbers)) * (1 if len(numbers) < 3 else 2)
+            return False
+        (name, label), *others = row.items()
+        if TOTALS.fullmatch(label) and name != next(reversed(cells)):
+            return True
+        is_code = _number(label) is not None or (" " not in label and DIGITS.search(label))
+        if self._rows < 2 or is_code or _pattern(label) in self._columns[name].patterns:
+            return False
+        gaps = sum(column.filled == self._rows and other not in row for other, column in self._columns.items())
+        is_lone = not others and gaps > 1
+        # A customer "guest" among numbered ones also has text in its other cells.
+        texts = [(other, cell) for other, cell in others if _number(cell) is None]
+        oddness = min(self._columns[name].oddness(label), 1 if texts else 2)
+        sums = max((self._columns[other].sum_signs(cell, self._is_complete) for other, cell in others), default=0)
+        # A product or an order number like those above is a sign of data.
+        is_familiar = any(_pattern(cell) in self._columns[other].patterns for other, cell in texts)
+        return bool(gaps) + is_lone + oddness + sums - is_familiar >= 2
 
 
-def _oddness(label: str, above: list[str]) -> int:
-    """Return 1 if a label has another form than each cell above it, and 2 if it also reads like words among codes."""
-    forms = set(map(_form, above))
-    if not above or _form(label) in forms or len(forms) > max(1, len(above) // 3):
-        return 0
-    is_wordy = " " in label and not any(" " in cell for cell in above)
-    return 2 if all("9" in form for form in forms) and (is_wordy or not any("a" in form for form in forms)) else 1
+def _is_row(record: Record) -> bool:
+    """Return whether a record could be read. One with a wrong id still belongs to the sums."""
+    return record[3] is None or str(record[3]).endswith(AS_IS)
 
 
-def _form(cell: str) -> str:
-    """Return "a-9" for "AB-12"."""
-    return re.sub(r"\d+", "9", re.sub(r"[^\W\d_]+", "a", cell[:100]))
+def _filled(cells: Row) -> Row:
+    return {name: text for name, cell in cells.items() if (text := cell.strip())}
+
+
+def _pattern(cell: str) -> str:
+    """Return "AB-9" for "AB-12"."""
+    return DIGITS.sub("9", cell[:100])
 
 
 def _number(cell: str) -> float | None:
     """Return an amount such as "-1,234.50", "$12" or "1.234,50 €". Return None for other text."""
-    found = re.fullmatch(r"(-?)[$€£¥]? ?(-?)(\d[\d.,' ]*?)(?:[.,](\d{1,2}|\d{4,}))? ?[$€£¥%]?", cell[:40])
+    found = AMOUNT.fullmatch(cell[:40])
     if found is None:
         return None
-    return float(f"{found[1] or found[2]}{re.sub(r'[^0-9]', '', found[3])}.{found[4] or 0}")
+    return float(f"{found[1] or found[2]}{''.join(DIGITS.findall(found[3]))}.{found[4] or 0}")

@@ -23,8 +23,6 @@ from .records import WRONG_ENCODING, Record, SpelledFields, is_damaged
 from .shapes import has_ids, table_advice, wrapper_advice
 
 FIELDS = Message.__dataclass_fields__.keys()
-# A whole number that was written as a float, such as 7.0 or 1.23457E+11.
-FLOAT_ID = re.compile(r"(-?\d+)\.0+|\d\.\d+[eE]\+\d+")
 # Common mistakes, by the text at which the parser stops.
 MISTAKES = {
     r"(?i)-?(nan|inf)": "JSON has no NaN or Infinity, so write null",
@@ -49,7 +47,6 @@ class MessageFormat:
     group_prefix: str
     defaults: Mapping[str, Any]
     _read: FieldReader = field(default_factory=lambda: SpelledFields().read, init=False)
-    _warned: set[str] = field(default_factory=set, init=False)
     _missing_keys: MissingKeys = field(init=False)
 
     def __post_init__(self) -> None:
@@ -77,7 +74,7 @@ class MessageFormat:
                 else:
                     payload, event, options = known or load_json(text), JsonText(text), None
                     group = known[0] if known else payload.get(group_field) if type(payload) is dict else None
-                    if type(group) is not str or not group or (is_csv and (group != group.strip() or "." in group)):
+                    if type(group) is not str or not group or (is_csv and group != group.strip()):
                         group = self._id(payload, text, group_field)
                 if prefix and group and isinstance(group, str):
                     group = prefix + group
@@ -121,7 +118,6 @@ class MessageFormat:
             self._missing_keys.is_decided = True
         if type(value) is str and self.reader.is_csv:
             value = value.strip()  # A stray space in a cell must not put a customer into a second group.
-            self._warn_of_float(name, value)
         try:
             text = id_text(value)
         except ValueError as error:
@@ -130,15 +126,6 @@ class MessageFormat:
         if text is None and not is_key:
             raise ValueError(f"{_needs(name)}, got an empty value")
         return text or ""
-
-    def _warn_of_float(self, name: str, cell: str) -> None:
-        if "." in cell and name not in self._warned and (found := FLOAT_ID.fullmatch(cell)):
-            self._warned.add(name)
-            other = f"another id than {found[1]}" if found[1] else "an id that may have lost digits"
-            print_error(
-                f"the column {name!r} has the cell {cell[:50]}, which is {other}, because cells stay text. pandas "
-                "writes ids like that if their column has a gap, and spreadsheets can too. Export it as integers"
-            )
 
     def _on_absent(self, payload: Any, name: str, is_key: bool) -> None:
         """Raise an error, unless it is the field of the key and other records may have it."""

@@ -12,7 +12,7 @@ from ...._core import json_value_end
 from ....errors import ConfigError
 from .csv_header import DELIMITERS, HeaderSearch
 from .csv_records import QUOTES, read_csv
-from .footer import refuse_totals, warn_of_footer
+from .footer import refuse_footer
 from .json_records import read_json, read_json_lines
 from .records import MAX_RECORD, Chunk, InvalidRecord, Record
 from .source import Source
@@ -30,6 +30,7 @@ class Reader:
             whole message.
         skip: The option --skip. It can tell which line has the header.
         bytes_as: The option --bytes. Only tables can have bytes.
+        as_is: The option --as-is. Rows of CSV that only look wrong are published.
     """
 
     source: Source
@@ -41,6 +42,7 @@ class Reader:
     dedup_field: str | None = None
     skip: int = 0
     bytes_as: BytesAs | None = None
+    as_is: bool = False
     _table: TableFile | None = field(default=None, init=False)
 
     @property
@@ -88,8 +90,7 @@ class Reader:
             self._table = TableFile(self.source, self.format, self.fields, self.bytes_as)
             return self._table.chunks()
         blocks = self.source.blocks()
-        is_guessed = self.format is None
-        if is_guessed and self.delimiter is None:
+        if self.format is None and self.delimiter is None:
             blocks = self._recognize(blocks)
         if self.format == "jsonl":
             return read_json_lines(blocks)
@@ -101,8 +102,8 @@ class Reader:
             )
         delimiters = self.delimiter or ("\t" if self.format == "tsv" else DELIMITERS)
         search = HeaderSearch(self.fields, delimiters, None if self.quoting is False else '"', self.skip)
-        rows = read_csv(blocks, search, is_quote_guessed=self.quoting is None)
-        return warn_of_footer(refuse_totals(rows) if is_guessed else rows)
+        rows = read_csv(blocks, search, is_quote_guessed=self.quoting is None, as_is=self.as_is)
+        return rows if self.as_is else refuse_footer(rows)
 
     def _recognize(self, blocks: Iterator[bytes]) -> Iterator[bytes]:
         """Set the format. Return all blocks, including those that were read for that."""

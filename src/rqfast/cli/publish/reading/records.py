@@ -14,6 +14,7 @@ MAX_RECORD = MAX_EVENT + (128 << 10)
 LONG_LINE_START = 1000
 TOO_LARGE = f"a record must have at most {MAX_EVENT >> 20} MiB, the size of a message"
 WRONG_ENCODING = "the text is not in UTF-8, or is damaged; name its encoding, as in --encoding cp1252"
+AS_IS = "pass --as-is if it is right"
 
 # The number for --skip and --resume, the JSON text, the line where the record begins, and what else its reader knows.
 # That is the cause if the record is invalid, or the values of its ids if the file has types, or None.
