@@ -40,6 +40,11 @@ def append(file: str, line: str) -> None:
 
 
 @task
+def export(file: str, size: int) -> str:
+    return functions.export(file, size)
+
+
+@task
 async def meet(folder: str, own: str, other: str) -> str:
     return functions.meet(folder, own, other)
 
@@ -55,6 +60,11 @@ def succeed_at(context: TaskContext, attempt: int) -> int:
     if context.attempt < attempt:
         raise Retry(0)
     return context.attempt
+
+
+@task
+def note(name: Any, *_: Any, **__: Any) -> Any:
+    return functions.note(name)
 
 
 # The worker does not know this one.

@@ -22,8 +22,8 @@ from tests.adapters import functions
 def make_broker() -> RqfastBroker:
     """Return the broker of a worker, for the database that RQFAST_URL names."""
     broker = RqfastBroker(visibility=2).with_result_backend(RqfastResults())
-    for task in (functions.add, functions.fail, functions.append, functions.meet, functions.hang_once):
-        broker.register_task(task, task.__name__)
+    for name in ("add", "fail", "append", "export", "meet", "hang_once"):
+        broker.register_task(getattr(functions, name), name)
     return broker
 
 

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+import rqfast
 from tests.adapters.adapter import Adapter, ended
 from tests.adapters.functions import wait_for
+from tests.support.cluster import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -30,10 +33,21 @@ def test_a_task_that_fails_says_why(running: Adapter) -> None:
     assert "ValueError" in error and "no such customer" in error
 
 
-def test_a_task_that_does_not_exist_says_so(running: Adapter) -> None:
-    state, error = ended(running, running.enqueue("removed"))
+def test_a_task_that_the_worker_does_not_know_waits_for_another(running: Any) -> None:
+    unknown, later = running.enqueue("removed", group="order-7"), running.enqueue("add", 1, 2, group="order-7")
+    with rqfast.connect(running.url) as queue:
+        wait_until("a second attempt", lambda: queue.find(unknown)[0].attempts > 1)
+        assert "removed" in queue.find(unknown)[0].error
+        assert [running.result(task)[0] for task in (unknown, later)] == ["waiting"] * 2
+        wait_until("its removal", lambda: queue.cancel(unknown))
+    assert ended(running, later) == ("done", 3)
+
+
+def test_a_task_whose_result_is_too_large_runs_once(running: Adapter, tmp_path: Path) -> None:
+    state, error = ended(running, running.enqueue("export", str(tmp_path / "lines"), 17_000_000))
     assert state == "failed"
-    assert "removed" in error
+    assert "the result cannot be saved" in error and "bytes" in error and "xxx" not in error
+    assert (tmp_path / "lines").read_text("utf-8") == "exported\n"
 
 
 def test_tasks_of_one_group_run_in_order(running: Adapter, tmp_path: Path) -> None:

@@ -95,7 +95,7 @@ import rqfast
 # Without the place for urgent tasks, only one task runs at a time.
 tasks = worker.default.subscriptions[0]
 worker.default = rqfast.Worker("a.db", concurrency=1)
-worker.default.on_startup(worker._create_table)
+worker.default.on_startup(worker.prepare_table)
 worker.default.add(tasks)
 work("default", *[say.using(priority=priority).enqueue(priority) for priority in [-100, 0, 1, 50, 100] * 3])
 """
@@ -192,3 +192,21 @@ def test_a_worker_refuses_a_second_backend(capsys: pytest.CaptureFixture[str], m
     with pytest.raises(SystemExit, match="2"):
         Command().run_from_argv(sys.argv)
     assert "--backend takes one value, got 2 different ones; start a worker for each" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("call", ["send()", "transaction.on_commit(send)"])
+def test_tasks_of_a_transaction_with_the_same_time_keep_their_order(tmp_path: Path, call: str) -> None:
+    program = f"""
+from datetime import UTC, datetime, timedelta
+from functools import partial
+moment = datetime.now(UTC) + timedelta(hours=1)
+with transaction.atomic():
+    for number in range(30):
+        send = partial(say.using(group="Ann", run_after=moment).enqueue, number)
+        {call}
+for message in task_backends["default"].transport.peek("default/Ann", limit=30):
+    print(*message.event["args"])
+"""
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "a.db", "OPTIONS": {"transaction_mode": "IMMEDIATE"}}
+    said = in_project(tmp_path, program, TASKS={"default": IN_FILE}, DATABASES={"default": database})
+    assert said == [str(number) for number in range(30)]

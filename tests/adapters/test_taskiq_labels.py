@@ -191,18 +191,38 @@ def test_a_retry_keeps_the_labels(place: Place, way: str, retry: str) -> None:
     async def scenario() -> None:
         app = Failing(place, min_priority=3)
         smart = SmartRetryMiddleware(schedule_source=app.schedules if retry == "scheduled" else None)
-        app.broker.add_middlewares(SimpleRetryMiddleware() if retry == "simple" else smart)
+        app.broker.add_middlewares(smart if retry in ("smart", "scheduled") else SimpleRetryMiddleware())
         await app.send(way, declared, own)
         async with working(app.broker):
-            for attempt in (1, 2):
+            # For SmartRetryMiddleware, the label is only the time between attempts.
+            for waits, attempt in enumerate((2,) if retry in ("smart", "scheduled") else (1, 2), start=1):
                 message = await app.delayed()
                 assert (message.group_id, message.priority) == ("crm", 3)
-                assert message.due_at == pytest.approx(START + HOUR + 600 * attempt, abs=100)
+                assert message.due_at == pytest.approx(START + HOUR + 600 * waits, abs=100)
                 assert message.expires_at == pytest.approx(message.due_at + 900, abs=0.001)
                 app.clock.advance(600)
                 await until(lambda attempt=attempt: len(app.seen) == attempt, "the attempt")
         counter = {"X-Taskiq-requeue": "1"} if retry == "requeue" else {"_retries": 1}
         assert typed(app.seen[1]) == typed(declared | own | counter)
+
+    run(scenario())
+
+
+@each_way
+@pytest.mark.parametrize(
+    ("by_default", "label", "waits"),
+    [(False, True, False), (True, None, False), (False, None, True), (True, False, True)],
+)
+def test_the_time_between_retries_does_not_delay_the_first_attempt(
+    place: Place, way: str, by_default: bool, label: bool | None, waits: bool
+) -> None:
+    async def scenario() -> None:
+        app = App(place)
+        app.broker.add_middlewares(SmartRetryMiddleware(default_retry_label=by_default))
+        await app.send(way, {"delay": 600} | ({} if label is None else {"retry_on_error": label}), {})
+        async with working(app.broker):
+            await (app.delayed() if waits else until(lambda: app.seen, "the task"))
+        assert [labels["delay"] for labels in app.seen] == ([] if waits else [600])
 
     run(scenario())
 

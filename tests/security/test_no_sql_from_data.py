@@ -34,6 +34,8 @@ SQL = re.compile(
 # All places that compose SQL, with everything they insert. Other tests check the output of inbox/statements.py.
 COMPOSED: dict[str, set[str]] = {
     "sql/harel.py": {"quote(_table(prefix))"},  # the quoted name of an existing table
+    # The user's own checked query, and constants for each of its columns.
+    "sql/exact_rows.py": {"query", "query[:at]", "query[at:]", "_ROWS", "names", "values", "texts"},
     "sql/task_results.py": {"quote(messages)"},
     "devserver/clock.py": {"name", "','.join('?' * len(given))"},  # one of its own functions
     "devserver/database.py": {"synchronous"},  # OFF or NORMAL

@@ -15,7 +15,7 @@ _FILE_NAMES = {
     "": "backup common compat old_stats opening schema space user_table verify",
     "operate/": (
         "blockers calls dead_letters find groups history imports limits pause paused_groups prune ready "
-        "remove replay schedules states stats steps subscriptions suspects timers workers"
+        "remove replay schedules states stats steps subscriptions suspects tasks timers workers"
     ),
     "queue/": (
         "ahead asks claim dedup expiry followers if_waiting lanes large limits lines lone outcome polls "

@@ -29,17 +29,18 @@ from ...arguments.database_url import URL_VARIABLE, parse_database_url, sqlite_p
 from ...errors import InvalidMessage
 from ...messages import NOT_TRIED_AGAIN, FoundMessage
 from ...sql.names import queue_of, table_names
-from ...sql.task_results import RESULT, RESULTS_TABLE_EXISTS, waiting_task
+from ...sql.task_results import KEEP_RESULTS, RESULT, RESULTS_TABLE_EXISTS, waiting_task
 from ...texts.redaction import redact_options, redact_url
 from ...transport.connect import connect
 from ...transport.sync import Transport
 from ...transport.user_sql import Database
-from .priorities import band_of, rank_of
+from ..timed_tasks import RUN_AFTER, follow_earlier_tasks
+from ..values import refuse_losses
+from .priorities import LAST_RANK, band_of, rank_of
 from .record import find_task, result_of, worker_ids
 
 # These options belong to the worker. The others are those of `connect`.
 WORKER_OPTIONS = ("concurrency", "grace", "visibility")
-KEEP_RESULTS = 7 * 24 * 3600
 MAX_ATTEMPTS = 10
 
 # Each open queue with its options. These may not hash, as a list of hooks.
@@ -77,7 +78,8 @@ class RqfastBackend(BaseTaskBackend):
 
     - `url`: the database, as in `connect`. By default RQFAST_URL.
     - `concurrency`, `visibility` and `grace`, as in `Worker`
-    - `max_attempts`: how many attempts a task has, if it asks for retries or its workers die. By default 10.
+    - `max_attempts`: how many attempts a task has, if it asks for retries, or if its workers die or do not know it.
+      By default 10.
     - `keep_results`: how long results are kept, in seconds. By default a week.
     - the other options of `connect`, such as `queue`
 
@@ -164,10 +166,8 @@ class RqfastBackend(BaseTaskBackend):
             Unavailable: the queue did not answer. Nothing was published.
         """
         self.validate_task(task)
-        now = time.time()
         task_id = uuid.uuid4().hex
         run_after = None if task.run_after is None else task.run_after.timestamp()
-        delay = 0.0 if run_after is None else max(0.0, run_after - now)
         record = {
             "id": task_id,
             "task": task.module_path,
@@ -175,25 +175,46 @@ class RqfastBackend(BaseTaskBackend):
             "kwargs": kwargs,
             "queue_name": task.queue_name,
             "priority": task.priority,
-            "enqueued_at": now,
+            "enqueued_at": time.time(),
             "run_after": run_after,
         }
         result = result_of(record, task)
+        event = _to_json(record, result)
         group = getattr(task, "group", None)
         if callable(group):
             group = group(*args, **kwargs)
-        self.transport.publish(
-            f"{task.queue_name}/{task_id if group is None else group}",
-            _to_json({**record, "args": result.args, "kwargs": result.kwargs}),
-            band_of(task.priority),
-            rank=rank_of(task.priority, delay),
-            delay=delay,
-            key=task_id,
-            # Another connection would wait for the end of this transaction in vain.
-            connection=self._transaction(),
-        )
+        self._publish(record, event, group)
         task_enqueued.send(type(self), task_result=result)
         return result
+
+    def _publish(self, record: dict[str, Any], event: bytes, group: str | None) -> None:
+        task_id, priority, run_after = record["id"], record["priority"], record["run_after"]
+        group_id = f"{record['queue_name']}/{task_id if group is None else group}"
+        transport = self.transport
+        headers, statements = None, []
+        if group is not None and run_after is not None:
+            headers = {RUN_AFTER: run_after}
+            statements = [follow_earlier_tasks(self._queue(), group_id, task_id, LAST_RANK)]
+        # Another connection would wait for the end of this transaction in vain.
+        connection = self._transaction()
+        delay = 0.0 if run_after is None else max(0.0, run_after - time.time())
+        transport.publish(
+            group_id,
+            event,
+            band_of(priority),
+            rank=rank_of(priority, delay),
+            delay=delay,
+            headers=headers,
+            key=task_id,
+            with_statements=statements if connection is None else (),
+            connection=connection,
+        )
+        if connection is not None:
+            for sql, *parameters in statements:
+                connection.execute(sql, parameters)
+
+    def _queue(self) -> str | None:
+        return queue_of(self.connect_options.get("queue"), self.connect_options.get("prefix"))
 
     def is_in(self, connection: Any) -> bool:
         """Return whether the queue is in the SQLite file of one of Django's connections."""
@@ -227,8 +248,7 @@ class RqfastBackend(BaseTaskBackend):
         if found and found[0].state == "dead":
             return self._result(_given_up(found[0]))
         if (connection := self._transaction()) is not None:
-            queue = queue_of(self.connect_options.get("queue"), self.connect_options.get("prefix"))
-            messages = table_names(queue)["messages"]
+            messages = table_names(self._queue())["messages"]
             for (event,) in connection.execute(waiting_task(messages), [result_id]).fetchall():
                 return self._result(json.loads(unpack_event(event)))
         if (first := self._first_in_queue()) is not self:
@@ -250,12 +270,17 @@ def open_queue(connection: Any, **_: Any) -> None:
 connection_created.connect(open_queue)
 
 
-def _to_json(record: dict[str, Any]) -> bytes:
+def _to_json(record: dict[str, Any], result: TaskResult) -> bytes:
     """Encode as Django documents it, with the module json. So a key that is a number becomes text."""
+    arguments = {"args": result.args, "kwargs": result.kwargs}
+    text = json.dumps(record | arguments, ensure_ascii=False, separators=(",", ":"))
+    stored = json.loads(text, parse_constant=lambda _: None)
+    for name in arguments:
+        refuse_losses(record[name], stored[name], name)
     try:
-        return json.dumps(record, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
-    except ValueError as error:
-        raise ValueError(f"the arguments of {record['task']} must be JSON, without NaN or infinity: {error}") from None
+        return text.encode()
+    except UnicodeEncodeError:
+        raise ValueError(f"an argument of {record['task']} has a lone surrogate; pass only valid Unicode") from None
 
 
 def _waiting(message: FoundMessage[Any]) -> dict[str, Any]:

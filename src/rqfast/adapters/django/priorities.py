@@ -8,6 +8,7 @@ from django.tasks.base import TASK_MIN_PRIORITY
 
 # The lowest priority of Django in the bands 1 to 4.
 BAND_STARTS = (0, 1, 34, 67)
+LAST_RANK = -int(TASK_MIN_PRIORITY)
 
 
 def band_of(priority: int) -> int:
@@ -17,4 +18,4 @@ def band_of(priority: int) -> int:
 
 def rank_of(priority: int, delay: float) -> int:
     """Return a task's rank. A delayed task gets the last, because its group would wait for any other."""
-    return -int(TASK_MIN_PRIORITY if delay else priority)
+    return LAST_RANK if delay else -int(priority)

@@ -20,16 +20,20 @@ from django.utils.json import normalize_json
 
 from ...errors import ConfigError
 from ...sql.names import queue_of
-from ...sql.task_results import RESULTS_TABLE, save_result
+from ...sql.task_results import save_result
 from ...texts.text import describe_exception
-from ...transport.user_sql import Database
 from ...worker.context import Context
 from ...worker.outcomes import Ack, Dead, Outcome, Retry, RetryAfter
 from ...worker.subscription import Subscription
 from ...worker.worker import Worker
+from ..results import prepare_table, result_text, unsavable
+from ..values import refuse_losses
 from .backend import RqfastBackend
 from .priorities import band_of
 from .record import find_task, result_of, worker_ids
+
+# A longer traceback loses its middle, so that the result can be saved.
+MAX_TRACEBACK = 1 << 20
 
 
 def __getattr__(alias: str) -> Worker:
@@ -56,11 +60,13 @@ class TaskRunner:
 
     def __init__(self, backend: RqfastBackend) -> None:
         self._backend = backend
+        backends = [backend, *task_backends.all()]
+        self._longest_keep = max(one.keep_results for one in backends if isinstance(one, RqfastBackend))
         options = {"create": True, **backend.connect_options, **backend.worker_options}
         # The backend creates its queue, also one that `prefix` names. A worker with that option would not.
         options["queue"] = queue_of(options.get("queue"), options.pop("prefix", None))
         self.worker = Worker(options.pop("url"), name="django", **options)
-        self.worker.on_startup(_create_table)
+        self.worker.on_startup(prepare_table)
         for name, band in (("tasks", 0), ("urgent tasks", band_of(1))):
             tasks = Subscription(
                 None, self.run, name=name, min_priority=band, max_attempts=backend.max_attempts, dead_letter=True
@@ -83,35 +89,63 @@ class TaskRunner:
             "started_at": time.time(),
             "worker_ids": worker_ids(ctx.attempt, self.worker.worker_id),
         }
-        task = None
         try:
             task = find_task(record, self._backend.alias)
+        except Exception as error:
+            limit = self._backend.max_attempts
+            if limit is None or ctx.attempt < limit:
+                raise  # A worker with newer code may have the task. The subscription retries it with back-off.
+            return self._fail(record, None, error)
+        try:
             result = result_of(record, task)
             task_started.send_robust(type(self._backend), task_result=result)
             context = [TaskContext(task_result=result)] if task.takes_context else []
-            value = normalize_json(task.call(*context, *result.args, **result.kwargs))
+            value = task.call(*context, *result.args, **result.kwargs)
         except (Retry, RetryAfter) as outcome:
             return outcome
         except BaseException as error:
-            kind = type(error)
-            failure = {
-                "exception_class_path": f"{kind.__module__}.{kind.__qualname__}",
-                "traceback": "".join(format_exception(error)),
-            }
-            dead = Dead("the task failed", with_statements=self._finish(record, task, errors=[failure]))
-            dead.error = describe_exception(error)
-            return dead
-        return Ack(with_statements=self._finish(record, task, return_value=value))
+            return self._fail(record, task, error)
+        return self._succeed(record, task, value)
 
-    def _finish(self, record: dict[str, Any], task: Any, **changes: Any) -> list[list[Any]]:
-        """Report the end of a task, and return the statements that save its result."""
-        now = time.time()
-        status = TaskResultStatus.FAILED if "errors" in changes else TaskResultStatus.SUCCESSFUL
-        record = {**record, "status": status, "finished_at": now, **changes}
+    def _succeed(self, record: dict[str, Any], task: Any, value: Any) -> Outcome:
+        try:
+            done = _finished(record, TaskResultStatus.SUCCESSFUL, return_value=normalize_json(value))
+            text = _to_text(done)
+            refuse_losses(value, json.loads(text)["return_value"], "return_value")
+        except Exception as error:
+            # A retry would only run the task again.
+            return self._fail(record, task, unsavable(error))
+        self._report(done, task)
+        return Ack(with_statements=self._save(done, text))
+
+    def _fail(self, record: dict[str, Any], task: Any, error: BaseException) -> Dead:
+        kind, traceback = type(error), "".join(format_exception(error))
+        if len(traceback) > MAX_TRACEBACK:
+            traceback = f"{traceback[: MAX_TRACEBACK // 2]}\n..\n{traceback[-MAX_TRACEBACK // 2 :]}"
+        failure = {"exception_class_path": f"{kind.__module__}.{kind.__qualname__}", "traceback": traceback}
+        failed = _finished(record, TaskResultStatus.FAILED, errors=[failure])
+        self._report(failed, task)
+        try:
+            statements = self._save(failed, _to_text(failed))
+        except ValueError:
+            statements = []  # The arguments leave no room. `get_result` reads the dead letter instead.
+        dead = Dead("the task failed", with_statements=statements)
+        dead.error = describe_exception(error)
+        return dead
+
+    def _report(self, record: dict[str, Any], task: Any) -> None:
         if task is not None:
             task_finished.send_robust(type(self._backend), task_result=result_of(record, task))
-        return save_result(record["id"], json.dumps(record), now, self._backend.keep_results)
+
+    def _save(self, record: dict[str, Any], text: str) -> list[list[Any]]:
+        return save_result(record["id"], text, record["finished_at"], self._backend.keep_results, self._longest_keep)
 
 
-async def _create_table(database: Database) -> None:
-    await database.execute(RESULTS_TABLE)
+def _finished(record: dict[str, Any], status: TaskResultStatus, **fields: Any) -> dict[str, Any]:
+    return {**record, "status": status, "finished_at": time.time(), **fields}
+
+
+def _to_text(record: dict[str, Any]) -> str:
+    """Encode a record. The module json also keeps NaN and infinity, and reads the escape of a lone surrogate."""
+    text = json.dumps(record, ensure_ascii=False, separators=(",", ":"))
+    return result_text(text.encode(errors="backslashreplace"))

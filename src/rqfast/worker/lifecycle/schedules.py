@@ -7,6 +7,7 @@ import inspect
 import logging
 import shlex
 from collections.abc import Callable, Iterable, Sequence
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import orjson
@@ -15,6 +16,7 @@ from ...arguments.schedules import MAX_LATE, Rule
 from ...errors import ConfigError, RqfastError
 from ...transport.aio import AsyncTransport
 from ..payloads.type_hints import signature
+from ..subscription import Subscription
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -140,6 +142,18 @@ def _obstacle(declared: Schedule, stored: Stored | None) -> str | None:
     if _describe(stored) != _describe(declared):
         return f"its schedule was replaced by {_describe(stored)}. {CLASH_ADVICE}"
     return None
+
+
+def require_optional_payload(job: Subscription) -> None:
+    """Raise `ConfigError` if a job without an event cannot get its runs. Otherwise the first run would show it."""
+    try:
+        if job.decoder is not None:
+            job.decoder(SimpleNamespace(raw="null"))
+    except ValueError:
+        raise ConfigError(
+            f"job {job.name!r} has no event=, so its first parameter gets None; pass event=, or add | None to the "
+            "annotation of that parameter"
+        ) from None
 
 
 def with_payload(handler: Callable[..., Any]) -> Callable[..., Any]:

@@ -1,0 +1,45 @@
+-- The order of tasks that run at a time of day. The adapters send these like statements of a user.
+--
+-- Such a task is published with a delay, because the queue's clock need not show the time of day. The due time then
+-- depends on the clock of the client, and on how long the request takes. The header `run_after` has the time itself.
+
+-- fragment: MAX_CLOCK_ERROR
+-- By how many seconds the due times for one time of day can differ. It limits how many messages task_follow reads.
+600
+
+-- fragment: run_after
+{x}.headers->>'run_after'
+
+-- name: task_follow
+-- short: task=m earlier=k earlier_due=d
+-- The same transaction has published a task. Move it behind the tasks of its group with the same time or an earlier
+-- one, if it has passed any. Then seq orders them. The parameters are its key, its group, and the rank of
+-- delayed tasks.
+--
+-- The task only moves back, so ready_at and next_timer may become too early, but never late.
+-- The INSERT always conflicts, as in claim_heads.
+INSERT INTO {messages}(seq,group_id,event,rank,due)
+SELECT seq,'','',rank,earlier_due FROM (
+    SELECT task.seq,delayed.rank,(
+        SELECT max(earlier.due,task.due) FROM {messages} earlier INDEXED BY {m_head}
+        WHERE earlier.group_id=task.group_id AND earlier.rank=delayed.rank
+            -- With a smaller rank, the task has also passed those that were due before it.
+            AND earlier.due>iif(task.rank=delayed.rank,task.due,0) AND earlier.due<task.due+{MAX_CLOCK_ERROR}
+            AND +earlier.seq<task.seq AND {run_after(earlier)}<={run_after(task)}
+            AND (earlier.attempts=0 OR earlier.due<={t})  -- A task that has deferred itself lets others pass.
+        ORDER BY earlier.due DESC LIMIT 1
+    ) AS earlier_due
+    FROM (
+        -- With max(), SQLite takes the other columns from the same row.
+        SELECT max(seq) AS seq,group_id,rank,due,headers,locked_by FROM {messages} INDEXED BY {m_key}
+        WHERE "key"=? AND group_id=?
+    ) task
+    CROSS JOIN (SELECT ? AS rank) delayed
+    WHERE task.locked_by IS NULL
+)
+WHERE earlier_due NOTNULL
+ON CONFLICT(seq) DO UPDATE SET rank=excluded.rank, due=excluded.due, expires=expires+(excluded.due-due)
+
+-- name: task_is_waiting
+-- Whether a group has a task with this time or an earlier one.
+SELECT EXISTS(SELECT 1 FROM {messages} m INDEXED BY {m_head} WHERE m.group_id=? AND {run_after(m)}<=?)
