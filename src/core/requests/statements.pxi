@@ -55,6 +55,7 @@ cdef class StatementTexts:
     cdef list texts
     cdef readonly bint as_json
     cdef dict operate
+    cdef dict used  # The encoded text and the number of parameters of each operation so far.
     cdef dict operations
     cdef dict statements
     cdef ClientState state
@@ -65,13 +66,16 @@ cdef class StatementTexts:
         self.statements = statements
         self.operations = operations or {}
         self.texts = [_Fragment(_dumps(statements[name])) if as_json else statements[name] for name in STATEMENTS]
-        self.operate = {
-            name: (_Fragment(_dumps(text)) if as_json else text, max(map(int, re.findall(r"\?(\d)", text)), default=0))
-            for name, text in (statements | operate if operate else {}).items()
-        }
+        self.operate = statements | operate if operate else {}
+        self.used = {}
 
     cdef list operation(self, str name, list parameters):
-        text, count = self.operate[name]
+        if name not in self.used:
+            text, count = self.operate[name], 9
+            while count and f"?{count}" not in text:
+                count -= 1
+            self.used[name] = _Fragment(_dumps(text)) if self.as_json else text, count
+        text, count = self.used[name]
         return [text] + parameters[:count]
 
     def on_unusual(self):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
@@ -126,7 +127,7 @@ class SqlFiles:
     """
 
     def __init__(self, texts: Mapping[str, str]) -> None:
-        self._blocks = [block for file in sorted(texts) for block in _parse(file, texts[file])]
+        self._files = {file: _parse(file, texts[file]) for file in sorted(texts)}
         self._fragments = self.blocks("", "fragment")
         self._templates: dict[str, dict[str, str]] = {}
         self.operations: dict[str, tuple[str, ...]] = self._lists("operation")
@@ -138,8 +139,8 @@ class SqlFiles:
     def blocks(self, source: str, kind: str = "name") -> dict[str, Block]:
         """Return the statements of a source, or its blocks of another kind, in their order there."""
         found: dict[str, Block] = {}
-        for block in self._blocks:
-            if block.kind == kind and block.file.startswith(source):
+        for block in chain.from_iterable(blocks for file, blocks in self._files.items() if file.startswith(source)):
+            if block.kind == kind:
                 if block.name in found:
                     raise block.error(f"{found[block.name].file} already has this name")
                 found[block.name] = block

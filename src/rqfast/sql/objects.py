@@ -7,6 +7,7 @@ call that needs one creates it. The top of schema.sql explains the headers.
 from __future__ import annotations
 
 import re
+from functools import cache
 from typing import NamedTuple
 
 from .loader import FILES, Block
@@ -108,9 +109,10 @@ SCHEMA_STEPS = {name: version_of(block, "changed") for name, block in FILES.bloc
 CURRENT = max(*SCHEMA_STEPS.values(), *(one.changed for one in OBJECTS.values()))
 
 
-def required(version: Version = CURRENT) -> list[QueueObject]:
+@cache
+def required(version: Version = CURRENT) -> tuple[QueueObject, ...]:
     """Return the objects that every queue of a version has."""
-    return [one for one in OBJECTS.values() if not one.is_optional and one.since <= version]
+    return tuple(one for one in OBJECTS.values() if not one.is_optional and one.since <= version)
 
 
 def legacy_table_columns(version: Version) -> set[str]:

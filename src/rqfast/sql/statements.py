@@ -15,19 +15,14 @@ def read_statements(file: str) -> tuple[dict[str, str], dict[str, str]]:
 
 
 class Statements:
-    """The rendered statements of one queue. Each attribute maps names to SQL.
+    """The statements of one queue. Each property maps names to SQL, which is rendered on first use.
 
     Attributes:
-        queue: publishes, claims and settlements.
-        operate: admin operations.
-        operations: unlike the others, the names of the statements that each admin operation sends.
-        table: parts of the statements on user tables.
-        schema: creates the tables.
+        operations: the names of the statements that each admin operation sends.
         compat: triggers that keep legacy workers in order, if these can reach the queue.
         file_compat: the same for a SQLite file.
         drop_compat: drops these triggers, for `rqfast schema finish`.
-        opening: opens a transport, from the schema's version to the clock.
-        has_pauses_table: no SQL, but whether a read has found `rqfast_paused`, so that statements may name it.
+        has_pauses_table: whether a read has found `rqfast_paused`, so that statements may name it.
     """
 
     def __init__(self, queue: str | None) -> None:
@@ -35,26 +30,47 @@ class Statements:
         pieces = {name: quote(real) for name, real in self.names.items()}
         pieces |= {f"{name}_raw": self.names[name] for name in ("messages", "groups")}
         self._pieces = pieces
-        render = self._render
-        self.queue: dict[str, str] = render("queue/")
-        self.schema: dict[str, str] = render("schema.sql")
-        self.table: dict[str, str] = render("user_table.sql")
-        self.operate: dict[str, str] = render("operate/")
+        self._is_shared = is_shared(queue)
         self.operations: dict[str, tuple[str, ...]] = FILES.operations
-        self.opening: dict[str, str] = render("opening.sql")
         self.has_pauses_table: bool = False
         self.compat: dict[str, str] = {}
         self.drop_compat: dict[str, str] = {}
         self.file_compat: dict[str, str] = {}
-        if is_shared(queue):
-            self.compat = render("compat.sql")
+        if self._is_shared:
+            self.compat = self._render("compat.sql")
             self.file_compat = self.compat | {"old_claim": self.compat.pop("old_claim_in_file")}
             self.drop_compat = {f"drop_{name}": f"DROP TRIGGER IF EXISTS {pieces[name]}" for name in self.compat}
-        else:
-            del self.operate["limit_old"]
 
     def _render(self, source: str) -> dict[str, str]:
         return {name: text.format_map(self._pieces) for name, text in FILES.templates(source).items()}
+
+    @cached_property
+    def queue(self) -> dict[str, str]:
+        """Publishes, claims and settlements."""
+        return self._render("queue/")
+
+    @cached_property
+    def operate(self) -> dict[str, str]:
+        """The statements of admin operations."""
+        texts = self._render("operate/")
+        if not self._is_shared:
+            del texts["limit_old"]
+        return texts
+
+    @cached_property
+    def schema(self) -> dict[str, str]:
+        """The statements that create the tables."""
+        return self._render("schema.sql")
+
+    @cached_property
+    def table(self) -> dict[str, str]:
+        """Parts of the statements on user tables."""
+        return self._render("user_table.sql")
+
+    @cached_property
+    def opening(self) -> dict[str, str]:
+        """The statements that open a transport, from the schema's version to the clock."""
+        return self._render("opening.sql")
 
     @cached_property
     def verify(self) -> dict[str, str]:
