@@ -145,12 +145,14 @@ def hub_of_node(one_node: Cluster) -> Iterator[HubProcess]:
         yield hub
 
 
-@pytest.fixture(scope="session")
-def three_nodes(shared_clusters: list[Cluster]) -> Iterator[Cluster]:
-    """Three rqliteds in one cluster. Tests that kill or pause nodes start a cluster of their own."""
+@pytest.fixture(scope="module")
+def three_nodes() -> Iterator[Cluster]:
+    """Three rqliteds in one cluster. Tests that kill or pause nodes start a cluster of their own.
+
+    It ends with the module. In ten idle seconds, its heartbeats cost as much processor time as a new start.
+    """
     # By default, a leader that a busy machine holds up for half a second steps down.
     with Cluster(3, args=["-raft-leader-lease-timeout", "1s"]) as cluster:
-        shared_clusters.append(cluster)
         yield cluster
 
 

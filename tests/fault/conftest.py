@@ -16,12 +16,9 @@ from tests.support.devserver import DevCluster, DevServer
 
 
 @pytest.fixture(scope="module")
-def reused_queues() -> Iterator[dict[Cluster, ReusedQueue]]:
+def reused_queues() -> dict[Cluster, ReusedQueue]:
     """With this fixture, `q` and `one` exist before they are opened. They are as empty as new queues."""
-    queues: dict[Cluster, ReusedQueue] = {}
-    yield queues
-    for queue in queues.values():
-        queue.remove()
+    return {}
 
 
 def reused_on(cluster: Cluster, request: pytest.FixtureRequest) -> ReusedQueue | None:
@@ -42,7 +39,7 @@ def reused_on(cluster: Cluster, request: pytest.FixtureRequest) -> ReusedQueue |
     ]
 )
 def q(request: pytest.FixtureRequest) -> Iterator[FaultyQueue]:
-    """A queue behind proxies on the session's servers, for network faults only."""
+    """A queue behind proxies on the shared servers, for network faults only."""
     engine, colour = request.param
     cluster = request.getfixturevalue(engine.replace(" ", "_"))
     with faulty_queue(engine, colour, cluster, reused_on(cluster, request)) as q:
@@ -66,7 +63,7 @@ def three_nodes_q(three_nodes: Cluster) -> Iterator[FaultyQueue]:
 # -- nodes that tests may kill -----------------------------------------------------------------------------
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def mortal_nodes() -> Iterator[Cluster]:
     """Three nodes that tests may kill and pause. Each user repairs them first."""
     with Cluster(3) as cluster:

@@ -47,10 +47,6 @@ class ReusedQueue(ClusterDatabase):
         drops = [[f"DROP {kind} IF EXISTS {quote(name)}"] for kind, name, _ in objects - self._own_objects]
         self.cluster.execute_many([*drops, *self._reset])
 
-    def remove(self) -> None:
-        """Drop the reused queue."""
-        super().drop(self.name)
-
     def _objects(self) -> set[Row]:
         objects = "SELECT type, name, length(sql) FROM sqlite_master WHERE instr(tbl_name,?)"
         return set(self.cluster.query(objects, self.name))
