@@ -120,12 +120,26 @@ def test_json_keeps_the_spaces_of_a_group():
     assert len(stored("a ")) == 1
 
 
-def test_the_progress_file_of_an_older_version() -> None:
+@pytest.mark.parametrize("has_count", [False, True], ids=["no count", "stale count"])
+def test_a_progress_file_that_the_queue_has_not_counted_needs_skip(has_count: bool) -> None:
     assert resume(rows(1, 2, 3)).ok
     saved = json.loads(Path("state").read_bytes())
-    Path("state").write_text(json.dumps({key: saved[key] for key in ("source", "run", "lines", "published", "first")}))
-    assert "fewer than 3 lines" in resume(rows(1, 6)).err
+    assert call("imports", "forget", saved["run"], "--url", "q.db").ok
+    if has_count:
+        with rqfast.connect("q.db") as queue:
+            queue.publish_many([("other", 1)], resume=saved["run"])
+    Path("state").write_text(json.dumps({"source": saved["source"]} | saved))
     ran = resume(rows(1, 2, 3, 4))
-    assert ran.status == 0 and "older version" in ran.err
-    assert "have changed" in resume(rows(1, 6, 3, 4)).err
-    assert orders() == [1, 2, 3, 4]
+    assert ran.status == 1 and "once with --skip 3" in ran.err
+    assert resume(rows(1, 2, 3, 4), "--skip", "3").ok and resume(rows(1, 2, 3, 4, 5)).ok
+    assert orders() == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize("lines", [0, 3])
+def test_a_progress_file_without_the_sent_lines_is_refused(lines: int) -> None:
+    assert resume(rows(1, 2, 3)).ok
+    saved = json.loads(Path("state").read_bytes()) | {"lines": lines, "published": lines}
+    Path("state").write_text(json.dumps({key: saved[key] for key in ("source", "run", "lines", "published", "first")}))
+    ran = resume(rows(1, 2, 3, 4))
+    assert ran.status == 1 and "--skip" in ran.err
+    assert orders() == [1, 2, 3]

@@ -1,7 +1,5 @@
 """Remember how far an input was published, and notice if that part has changed."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import secrets
@@ -28,8 +26,8 @@ from .reading.reader import Reader
 from .reading.records import Chunk, Record
 
 SAVED_FIELDS = {
-    "source": str,
     "run": str,
+    "source": str,
     "lines": int,
     "published": int,
     "first": str,
@@ -75,15 +73,12 @@ class Checkpoint:
         published: The number of records in these lines, with the rejected ones.
         first: A hash of the first line, which shows that the input is still the same file. "" while it may change.
         sent: The number of lines that may have been published.
-        digest: A hash of these lines. "" in the files of older versions.
-        target: The queue and the database that got the first lines. "" in the files of older versions.
+        digest: A hash of these lines.
+        target: The queue and the database that got the first lines.
         is_read_only: The file is never written, as in a dry run.
         position: The count in the queue. None in a dry run, and without `--resume`.
         skip: The option --skip. With `--resume`, it decides about a row that was cut, or replaces a missing count.
-        may_drop: An option lets records pass without a new message.
         repeated: The number of such a row if it is published again, else 0.
-        ids_until: A release up to 0.2.0 has sent the lines up to this one. It kept no count in the queue, but gave
-            each line a deduplication id. So those that it has not confirmed need the same ids.
     """
 
     file: Path | None
@@ -98,10 +93,9 @@ class Checkpoint:
     is_read_only: bool = field(default=False, init=False)
     position: Position | None = field(default=None, init=False)
     skip: int = field(default=0, init=False)
-    may_drop: bool = field(default=False, init=False)
     repeated: int = field(default=0, init=False)
-    ids_until: int = field(default=0, init=False)
     _is_new: bool = field(default=True, init=False)
+    _is_counted: bool = field(default=True, init=False)
     _current_target: str = field(default="", init=False)
     _unit: str = field(default="line", init=False)
     # The hash of the lines that were published, and that of the lines up to `_read_to`.
@@ -130,16 +124,19 @@ class Checkpoint:
             raise ConfigError(f"{file} was not written by --resume: {error}") from error
         if saved.source != source:
             raise ConfigError(f"{file} belongs to {saved.source}, not {source}; use another file for --resume")
-        saved._is_new = False
-        if next(iter(values)) != "run":
-            # The first releases did not save how far they had sent.
-            saved.ids_until = max(saved.sent, saved.lines) if "sent" in values else sys.maxsize
+        if "sent" not in values:
+            raise ConfigError(
+                f"{file} does not say which lines were sent. Nothing was published now. Omit --resume, and pass --skip "
+                f"with the last line that the queue got ({saved.lines} or a later one)"
+            )
+        # The queue's count does not cover the lines of a file that begins with another key, as those of 0.2.0 do.
+        saved._is_new, saved._is_counted = False, next(iter(values)) == "run"
         return saved
 
     def set_target(self, target: str) -> None:
         """Name the queue of this run. It may differ from the earlier one, because a queue can get a new address."""
         self._current_target = target
-        if not self.lines or not self.target:
+        if not self.lines:
             self.target = target
 
     def remaining(self, reader: Reader, most: int) -> Iterator[Chunk]:
@@ -173,15 +170,9 @@ class Checkpoint:
 
     def _stored(self, in_queue: int | None) -> int | None:
         """Return the number of stored records, given the count in the queue. Return None if it is unknown."""
-        assert self.position is not None
-        if in_queue is not None and (not self.ids_until or in_queue >= self.published):
+        if in_queue is not None and self._is_counted:
             return in_queue
-        if not self.sent and not self.lines:
-            return 0
-        # Releases up to 0.2.0 kept no count. Their files apply, unless the queue has had too few messages.
-        if self.ids_until and self.position.last_seq() >= (min(self.published, 1) if self.may_drop else self.published):
-            return self.published
-        return None
+        return None if self.sent or self.lines else 0
 
     def _continue(self, chunks: Iterator[Chunk], known: int | None, is_csv: bool, spool: IO[bytes]) -> Iterator[Chunk]:
         """Read and compare the lines of earlier runs. Return those that were read, but are not stored."""
@@ -190,7 +181,7 @@ class Checkpoint:
         earlier = EarlierLines(end, stored, spool, skip)
         if (end or stored) and not earlier.read(chunks):
             raise self._changed(f"it has fewer than {max(end, stored):,} {self._unit}s")
-        is_same = earlier.digest == self.digest if self.digest else earlier.count == self.published
+        is_same = not end or earlier.digest == self.digest
         cut = b"" if is_same else earlier.cut_row(self.digest) if is_csv else None
         if cut is None:
             raise self._changed(f"its first {end:,} {self._unit}s have changed")
@@ -229,14 +220,12 @@ class Checkpoint:
     def _after_cut(self, earlier: EarlierLines, cut: bytes) -> list[Chunk]:
         """Do what --skip says about the last row, which has grown. Return it if the queue has passed it."""
         assert earlier.final is not None
-        number, is_stored = earlier.final[0], self.published == earlier.count
-        if self.skip == number or not (is_stored or self.lines < number <= self.ids_until):
+        number = earlier.final[0]
+        if self.skip == number or self.published != earlier.count:
             return []
         if self.skip != number - 1:
             raise GrownRow((number, cut, number, None))
         self.repeated = number
-        if not is_stored:
-            return []
         self.lines, self.published, self._hash = number - 1, self.published - 1, earlier.hash_before
         if self.position is not None:
             self.position.move(self.published)
@@ -247,11 +236,6 @@ class Checkpoint:
             print_error(
                 f"skipping what {self.file} has published to {self.target}; to publish all of it to "
                 f"{self._current_target}, use another file for --resume"
-            )
-        if stored and self.lines and not self.digest:
-            print_error(
-                f"{self.file} is from an older version, so only the first line and the number of lines could be "
-                f"compared; continuing after line {self.lines:,}"
             )
         if stored < self.published:
             print_error(
@@ -309,10 +293,7 @@ class Checkpoint:
             return
         if self.lines > self.sent:
             self.sent, self.digest = self.lines, self._hash.hexdigest()
-        # Releases up to 0.2.0 refuse other keys, and write "source" first. So "run" in front marks a file whose lines
-        # need no ids, and the mark is gone once such a release has used the file.
-        values = {"run": self.run} if self.lines >= self.ids_until else {}
-        values |= {name: getattr(self, name) for name in SAVED_FIELDS}
+        values = {name: getattr(self, name) for name in SAVED_FIELDS}
         with trying_to(f"write the file of --resume, {self.file}"):
             _replace(self.file, orjson.dumps(values))
 

@@ -1,7 +1,5 @@
 """`rqfast publish`: publish one message, or many from a file or stdin."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys
@@ -210,7 +208,6 @@ def publish(
                 print_checked(json, check_records(transport, reader, message_format, checkpoint, rejects), rejects)
             else:
                 checkpoint.set_target(describe_target(url, transport))
-                checkpoint.may_drop = any(one is not None for one in (reject, dedup_field, if_waiting))
                 checkpoint.position = None if resume is None else Position(transport, checkpoint.run)
                 RecordPublisher(transport, reader, message_format, checkpoint, max_rate, rejects).run(json)
 

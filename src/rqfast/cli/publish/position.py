@@ -1,13 +1,10 @@
 """The queue's side of `--resume`. It is the position of `publish_many(resume=)`, which commits with the messages."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from typing import Any
 
 from ..._core import Bookmark
-from ...backends.base import Query
 from ...dispatch.producers.publish_many import another_import
 from ...errors import StatementError
 from ...transport.sync import Transport
@@ -27,11 +24,6 @@ class Position:
         self._transport = transport
         self._read = transport._operations.read_bookmark(name)
         self.bookmark: Bookmark = transport._operations.bookmark(name)
-
-    def last_seq(self) -> int:
-        """Return the highest id that the queue has ever had. Return 0 if it has had none, or was restored."""
-        statement = [self._transport._operations.queue.statements.operate["import_last_seq"]]
-        return self._transport._read(Query(["import_last_seq"], [statement], lambda rows: int(rows[0][0][0])))
 
     def take_over(self, choose: Callable[[int | None], int | None]) -> int | None:
         """Continue an import at the position that `choose` returns, if any. It gets the stored position, or None."""

@@ -1,7 +1,5 @@
 """Publish the records of an input in chunks, save the progress, and report the result."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -205,18 +203,13 @@ class RecordPublisher:
             messages = self._format.messages(chain.from_iterable(parts))
         else:
             messages = self._good(parts, sent, self._rejects)
-        if self._checkpoint.lines >= max(self._checkpoint.ids_until, self._checkpoint.repeated):
+        if self._checkpoint.lines >= (repeated := self._checkpoint.repeated):
             return messages
-        return (self._sent_again(_as_message(item), sent[at][0]) for at, item in enumerate(messages))
-
-    def _sent_again(self, message: Message, number: int) -> Message:
-        """Give a message the deduplication id that it needs if an earlier run may have stored its line."""
-        if number == self._checkpoint.repeated:
-            # The id of the cut row would hide the whole one.
-            return replace(message, dedup_id=None)
-        if number <= self._checkpoint.ids_until and message.dedup_id is None and message.if_waiting is None:
-            return replace(message, dedup_id=f"{self._checkpoint.run}:{number}")
-        return message
+        # The deduplication id of the cut row would hide the whole one.
+        return (
+            replace(_as_message(item), dedup_id=None) if sent[at][0] == repeated else item
+            for at, item in enumerate(messages)
+        )
 
     def _good(self, parts: Iterable[list[Record]], sent: list[Record], rejects: Rejects) -> Iterator[PublishItem]:
         """Yield the messages of the good records, and add these to `sent`. Set the others aside."""
