@@ -1,7 +1,5 @@
 """The backend: publishes tasks and reads their results."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -251,8 +249,6 @@ class RqfastBackend(BaseTaskBackend):
             messages = table_names(self._queue())["messages"]
             for (event,) in connection.execute(waiting_task(messages), [result_id]).fetchall():
                 return self._result(json.loads(unpack_event(event)))
-        if (first := self._first_in_queue()) is not self:
-            return first.get_result(result_id)  # An older version may have put it there.
         raise TaskResultDoesNotExist(result_id)
 
     def _result(self, record: dict[str, Any]) -> TaskResult:

@@ -3,13 +3,11 @@
 A record is a dict of JSON values. `RqfastBackend.enqueue` publishes the first fields, and the worker adds the others.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 
 from django.conf import settings
-from django.tasks import Task, TaskResult, TaskResultStatus, task_backends
+from django.tasks import Task, TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
 from django.utils import timezone
 from django.utils.module_loading import import_string
@@ -28,10 +26,6 @@ def find_task(record: dict[str, Any], backend: str) -> Task:
         raise ImportError(f"there is no task {path}; does this process run older or newer code?") from error
     if not isinstance(found, Task):
         raise ImportError(f"{path} is not a task; does it have the decorator @task?")
-    queues = task_backends[backend].queues
-    if queues and record["queue_name"] not in queues:
-        # Older versions put the tasks of several aliases into one queue.
-        backend = found.backend
     return found.using(
         backend=backend,
         queue_name=record["queue_name"],
