@@ -100,11 +100,7 @@ cdef class JsonWriter:
     cdef bint adapts
 
     def __call__(self, value, /):
-        try:
-            return self._adapted(self._json_form(value), 0) if self.adapts else self._json_form(value)
-        except Exception:
-            # `raise_interrupt` needs the traceback. Python 3.11 attaches it only when an error is caught, and orjson drops it.
-            raise
+        return self._adapted(self._json_form(value), 0) if self.adapts else self._json_form(value)
 
     cdef object _json_form(self, object value):
         text = _iso_text(value)
