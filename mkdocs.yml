@@ -114,7 +114,6 @@ nav:
       - Edge cases for workers: reference/workers.md
       - Connections: reference/connections.md
       - Files, disks and backups: reference/storage.md
-      - Older releases: reference/older-releases.md
       - Security: SECURITY.md
       - Changelog: CHANGELOG.md
   - Internals:

@@ -124,7 +124,7 @@ jobs:
         with:
           python-version: "3.14"
       - run: python -m pip install "setuptools>=80" "Cython>=3.3,<4" ".[cli,test,harel]"
-      - run: python -m pytest -n auto --dist worksteal tests/moving tests/released
+      - run: python -m pytest -n auto --dist worksteal tests/moving
 
   oldest-dependencies:
     needs: sdist

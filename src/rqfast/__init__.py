@@ -41,13 +41,13 @@ browser, rqfast.adapters and rqfast.worker.lifespan for other frameworks, rqfast
 Everything else is internal.
 """
 
+__version__ = "0.5.0"
+
 import importlib
-import sys
 from typing import TYPE_CHECKING
 
 from ._core import Lease
 from .call_future import CallFuture
-from .connect import connect, connect_async  # If this module were imported later, it would replace the function.
 from .errors import (
     Closed,
     ConfigError,
@@ -91,6 +91,7 @@ from .messages import (
     WorkerInfo,
 )
 from .transport.aio import AsyncTransport
+from .transport.connect import connect, connect_async
 from .transport.coroutines import CoroutineTransport
 from .transport.rqlite import AsyncRqliteTransport, RqliteTransport
 from .transport.sqlite import AsyncSqliteTransport, SqliteTransport
@@ -118,11 +119,6 @@ else:
     def __dir__() -> list[str]:
         return sorted({*globals(), *_IN_WORKER})
 
-
-# The pickle of a `Subscription` from 0.3.0 or earlier names this module.
-sys.modules[f"{__name__}.group_filter"] = importlib.import_module(".arguments.group_filter", __name__)
-
-__version__ = "0.5.0"
 
 __all__ = [
     "Ack", "Address", "AsyncRqliteTransport", "AsyncSqliteTransport", "AsyncTransport", "Attempt", "CallFuture",

@@ -1,15 +1,12 @@
 """The future that each method of an async transport returns."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from abc import ABCMeta
-from collections.abc import Awaitable, Coroutine, Generator
+from collections.abc import Coroutine, Generator
 from types import FunctionType
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import Any, Self, TypeVar
 
-from . import old_forms
 from ._core import ClaimFuture, loop_of_future
 
 T = TypeVar("T")
@@ -24,15 +21,10 @@ def marked_as_coroutine_functions(kind: K) -> K:
     return kind
 
 
-# With the old forms, calls are no coroutines. `asyncio.wait` then accepts them, and `create_task` does not.
-if TYPE_CHECKING or not old_forms.ENABLED:
-    _Protocol = Coroutine[Any, Any, T]
-    ABCMeta.register(Coroutine, ClaimFuture)
-else:
-    _Protocol = Awaitable[T]
+ABCMeta.register(Coroutine, ClaimFuture)
 
 
-class CallFuture(asyncio.Future[T], _Protocol[T]):
+class CallFuture(asyncio.Future[T], Coroutine[Any, Any, T]):
     """The future of a call that has already started.
 
     It is a coroutine too, so `asyncio.create_task` and `TaskGroup.create_task` accept it. `asyncio.wait` accepts no
@@ -63,9 +55,6 @@ class CallFuture(asyncio.Future[T], _Protocol[T]):
     def close(self) -> None:
         """Cancel the call unless it is done."""
         self.cancel()
-
-    if old_forms.ENABLED:
-        del send  # Any class with send, throw and close counts as a coroutine.
 
 
 class BatchedFuture(CallFuture[T]):

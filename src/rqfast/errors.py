@@ -1,7 +1,5 @@
 """All errors that rqfast raises. They can be pickled."""
 
-from __future__ import annotations
-
 from array import array
 from functools import cached_property
 from typing import Any, Protocol
@@ -23,9 +21,6 @@ def _unpickle(kind: type[Exception], args: tuple[Any, ...], state: dict[str, Any
     if "__cause__" in state:
         error.__cause__ = error.__dict__.pop("__cause__")
     return error
-
-
-_rebuild = _unpickle  # Pickles of the first release use this name.
 
 
 class RqfastError(Exception):

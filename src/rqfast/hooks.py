@@ -1,7 +1,5 @@
 """Hooks that are called when something happens to a message. Metrics and tracing use them."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
@@ -9,7 +7,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from . import old_forms
 from .errors import ConfigError
 from .interrupts import raise_interrupt
 from .messages import Header
@@ -50,7 +47,7 @@ class Event:
     headers: Any = field(default=None, hash=False, repr=False)
     age: float | None = None
     waited: float | None = None
-    settling: float | None = field(default=None, kw_only=old_forms.ENABLED)  # type: ignore[misc]
+    settling: float | None = None
     error: BaseException | None = None
     count: int = 1
     queue: str = ""

@@ -1,16 +1,12 @@
 """The values that the public methods take and return."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
 from datetime import timedelta
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
-from . import old_forms
 from ._core import load_json, unpack_event
 from .interrupts import raise_interrupt
-from .old_forms import loads_old_pickles, required
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -24,7 +20,6 @@ Header: TypeAlias = str | int | float | bool | None
 NOT_TRIED_AGAIN = ": not tried again"
 
 
-@loads_old_pickles
 @dataclass(frozen=True, slots=True)
 class Message:
     """A message to publish.
@@ -58,7 +53,6 @@ PublishItem = Message | tuple[str, Any] | tuple[str, Any, int]
 RowField = str | Callable[[Any], object]
 
 
-@loads_old_pickles
 @dataclass(frozen=True, slots=True)
 class Stats:
     """How many messages a queue has in each state.
@@ -79,35 +73,25 @@ class Stats:
         workers: number of processes that run a `Worker`.
         in_work: messages with a live lease. Each message of a `claim_run` counts.
         sleeping: those of the retrying messages that have not failed, but wait in `Context.sleep`.
-
-    `claimable`, `parked`, `oldest_claimable_age` and `oldest_in_work_age` are older names of these figures.
     """
 
     messages: int
-    ready: int = field(default_factory=required)
-    running: int = field(default_factory=required)
-    retrying: int = field(default_factory=required)
-    delayed: int = field(default_factory=required)
-    paused: int = field(default_factory=required)
-    dead: int = field(default_factory=required)
-    groups: int = field(default_factory=required)
-    oldest_ready_age: float | None = field(default_factory=required)
-    oldest_running_age: float | None = field(default_factory=required)
+    ready: int
+    running: int
+    retrying: int
+    delayed: int
+    paused: int
+    dead: int
+    groups: int
+    oldest_ready_age: float | None
+    oldest_running_age: float | None
     queue_paused: bool = False
     history_seconds: float | None = None
     workers: int = 0
-    claimable: int = field(default_factory=required, kw_only=True, repr=False, compare=False)
-    in_work: int = field(default_factory=required, kw_only=True, repr=False, compare=False)
-    parked: int = field(default_factory=required, kw_only=True, repr=False, compare=False)
-    oldest_claimable_age: float | None = field(default_factory=required, kw_only=True, repr=False, compare=False)
-    oldest_in_work_age: float | None = field(default_factory=required, kw_only=True, repr=False, compare=False)
+    in_work: int = field(default=0, kw_only=True, repr=False, compare=False)
     sleeping: int = field(default=0, kw_only=True, repr=False, compare=False)
 
-    def __post_init__(self) -> None:
-        old_forms.complete_stats(self)
 
-
-@loads_old_pickles
 @dataclass(frozen=True, slots=True)
 class GroupInfo:
     """A group and what blocks it.
@@ -137,9 +121,6 @@ class GroupInfo:
     oldest_age: float | None
     limited_by: str | None = field(default=None, kw_only=True)
     sleeping: bool = field(default=False, kw_only=True)
-
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "state", old_forms.State(self.state))
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,8 +199,7 @@ class StoredMessage(Generic[T_co]):
         return _unpickle, (type(self), values)
 
 
-@old_forms.matches_old_dead_letters
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class DeadLetter(StoredMessage[T_co]):
     """A message that was moved to the dead letters.
 
@@ -229,15 +209,12 @@ class DeadLetter(StoredMessage[T_co]):
         traceback: where its handler failed, without local variables, or None.
     """
 
-    reason: str | None = field(default_factory=required)
-    died_at: float = field(default_factory=required)
-    traceback: str | None = field(default=None, repr=False, kw_only=True)
-
-    def __post_init__(self) -> None:
-        old_forms.complete_dead_letter(self)
+    reason: str | None
+    died_at: float
+    traceback: str | None = field(default=None, repr=False)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class FoundMessage(StoredMessage[T_co]):
     """A message that `find` or `history` has found.
 
@@ -255,18 +232,15 @@ class FoundMessage(StoredMessage[T_co]):
             only in the history, so `redrive` does not return it.
     """
 
-    state: str = field(default_factory=required)
+    state: str
     worker_id: str | None = None
     reason: str | None = None
     claimed_at: float | None = None
     done_at: float | None = None
-    limited_by: str | None = field(default=None, kw_only=True)
-    sleeping: bool = field(default=False, kw_only=True)
-    traceback: str | None = field(default=None, repr=False, kw_only=True)
-    moved_to: str | None = field(default=None, kw_only=True)
-
-    def __post_init__(self) -> None:
-        old_forms.check_required(self, "state")
+    limited_by: str | None = None
+    sleeping: bool = False
+    traceback: str | None = field(default=None, repr=False)
+    moved_to: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -365,5 +339,6 @@ class Limit:
 
 def _unpickle(kind: type[StoredMessage[Any]], values: dict[str, Any]) -> StoredMessage[Any]:
     made = kind.__new__(kind)
-    old_forms.restore_fields(made, values)
+    for name, value in ({"_decode": load_json} | values).items():
+        object.__setattr__(made, name, value)
     return made

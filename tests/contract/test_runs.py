@@ -383,3 +383,11 @@ def test_a_run_that_nobody_took_goes_back_in_one_commit(aq: Queue) -> None:
             assert aq.entries() - before <= 4
 
     run_async(script(), "a run that nobody took")
+
+
+def test_in_work_counts_each_message_of_a_run(q: Queue) -> None:
+    view = q.open()
+    view.publish_many([("g", 1)] * 4)
+    view.claim_run("w", 900, 4)
+    stats = view.stats()
+    assert (stats.in_work, stats.running) == (4, 1)

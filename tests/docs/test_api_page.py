@@ -1,11 +1,11 @@
 """The signatures, fields and errors in docs/reference/api.md are those of the code."""
 
-from __future__ import annotations
-
 import builtins
 import dataclasses
 import inspect
 import re
+from annotationlib import Format
+from functools import partial
 from operator import attrgetter
 from types import SimpleNamespace
 from typing import Any
@@ -18,6 +18,8 @@ from tests.docs.pages import blocks, read
 
 PAGE = "docs/reference/api.md"
 EMPTY = inspect.Parameter.empty
+signature = partial(inspect.signature, annotation_format=Format.STRING)
+annotations = partial(inspect.get_annotations, format=Format.STRING)
 
 
 def define(source: str, name: str) -> Any:
@@ -56,7 +58,7 @@ def methods(kind: type) -> set[str]:
 
 
 def parameters(function: Any) -> list[inspect.Parameter]:
-    return [one for one in inspect.signature(function).parameters.values() if one.name != "self"]
+    return [one for one in signature(function).parameters.values() if one.name != "self"]
 
 
 def shape(function: Any) -> list[tuple[str, Any, str]]:
@@ -76,7 +78,7 @@ def same_type(shown: Any, real: Any) -> bool:
 def fields(kind: type) -> dict[str, str]:
     """Return the types of the public fields and properties that a class adds to its bases."""
     getters = {name: value.fget for name, value in vars(kind).items() if isinstance(value, property)}
-    found = inspect.get_annotations(kind) | {name: get.__annotations__["return"] for name, get in getters.items()}
+    found = annotations(kind) | {name: annotations(get)["return"] for name, get in getters.items()}
     return {name: annotation for name, annotation in found.items() if not name.startswith("_")}
 
 
@@ -87,7 +89,7 @@ def test_a_call_has_the_signature_of_the_code(name: str) -> None:
     assert shape(shown) == shape(real)
     pairs = zip(parameters(shown), parameters(real), strict=True)
     assert [one.name for one, other in pairs if not same_type(one.annotation, other.annotation)] == []
-    assert same_type(inspect.signature(shown).return_annotation, inspect.signature(real).return_annotation)
+    assert same_type(signature(shown).return_annotation, signature(real).return_annotation)
     assert CALLS[name].startswith("await ") == inspect.iscoroutinefunction(real)
 
 

@@ -16,8 +16,7 @@ import rqfast
 from tests.docs.pages import pages, read
 
 ENTRY = re.compile(r"^::: ([\w.]+)$", re.MULTILINE)
-# Pages name some functions by their module `rqfast.connect`, which users do not import.
-NAMED = [name.replace("rqfast.connect.", "rqfast.") for page in pages() for name in ENTRY.findall(read(page))]
+NAMED = [name for page in pages() for name in ENTRY.findall(read(page))]
 # In addition to `rqfast` itself.
 PUBLIC_MODULES = (
     "rqfast.adapters.django",

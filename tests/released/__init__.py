@@ -1,1 +1,1 @@
-"""Programs that were written for an earlier release keep working."""
+"""The builds and platforms of a release."""

@@ -12,7 +12,7 @@ SOURCE = Path(rqfast.__file__).parent
 # From top to bottom. Packages in the same layer do not import each other.
 LAYERS = [
     {"__init__", "__main__"},
-    {"adapters", "connect", "model"},
+    {"adapters"},
     {"cli"},
     {"soak", "testing", "web", "devserver"},
     {"observe"},
@@ -25,7 +25,7 @@ LAYERS = [
     {"sql", "messages", "call_future"},
     {"_core"},
     {"errors"},
-    {"old_forms", "encoding", "texts"},
+    {"encoding", "texts"},
     {"interrupts"},
 ]
 DEPTH = {name: depth for depth, layer in enumerate(LAYERS) for name in layer}

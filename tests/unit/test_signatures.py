@@ -1,6 +1,8 @@
 """Sync and async transports have the same methods, with the same parameters."""
 
 import inspect
+from annotationlib import Format
+from functools import partial
 
 import pytest
 
@@ -36,7 +38,8 @@ def test_each_transport_has_the_same_methods_and_parameters(kind: type) -> None:
 
 
 def test_async_methods_declare_the_results_of_the_sync_ones() -> None:
+    signature = partial(inspect.signature, annotation_format=Format.STRING)
     for name in methods(rqfast.Transport):
-        result = inspect.signature(getattr(rqfast.Transport, name)).return_annotation.removeprefix("futures.")
-        awaitable = inspect.signature(getattr(rqfast.AsyncTransport, name)).return_annotation
+        result = signature(getattr(rqfast.Transport, name)).return_annotation.removeprefix("futures.")
+        awaitable = signature(getattr(rqfast.AsyncTransport, name)).return_annotation
         assert awaitable in (result, f"CallFuture[{result}]"), name

@@ -192,10 +192,9 @@ def test_what_goes_again_at_once_is_waited_for(outcome: Any) -> None:
         test.assert_handled("sync", "first", "first", outcomes=[outcome, Ack()])
 
 
-@pytest.mark.parametrize("name", ["delay", "retry_after"])
-def test_a_delayed_message(name: str) -> None:
+def test_a_delayed_message() -> None:
     with TestWorker(service(), timeout=60) as test:
-        test.publish("crm", "later", **{name: 30})
+        test.publish("crm", "later", delay=30)
         test.assert_handled(count=0)
         test.advance(29.9)
         test.assert_handled(count=0)
@@ -394,8 +393,6 @@ def test_a_table(row: type) -> None:
         for what in ("retrying", "behind"):
             assert test.publish(jobs.group("crm"), what) is None
         test.publish(jobs.group("erp"), "later")
-        with pytest.raises(ConfigError, match="not both"):
-            test.publish(jobs.group("wms"), "delayed", delay=30, retry_after=30)
         test.publish(jobs.group("wms"), "delayed", delay=30)
         test.assert_handled("sync", "retrying", "later")
         test.advance(29)

@@ -271,9 +271,7 @@ def _lease_from_state(state, decode=None):
 cdef void _fill_lease(Lease lease, tuple state) except *:
     (lease.seq, lease.group_id, lease.token, lease.attempts, lease.priority, lease.rank, lease.fence,
      lease._expires_at, lease.published_at, lease._raw, lease._headers, lease._event, lease._decoded,
-     lease._worker, *added) = state
-    # Pickles of older versions have no key.
-    lease.key = added[0] if added else None
+     lease._worker, lease.key) = state
     # Repeat the checks of `__init__`, because a pickle can contain anything.
     if lease.group_id is None or lease.token is None:
         raise TypeError("group_id and token must be str, got None")

@@ -1,7 +1,5 @@
 """`rqfast bench`: measure how fast a database is."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
@@ -11,7 +9,6 @@ from typing import Annotated, Any
 import orjson
 import typer
 
-from .. import old_forms
 from ..arguments.database_url import DatabaseUrl
 from ..errors import RqfastError
 from ..maintenance.schema_admin import drop_queue
@@ -137,7 +134,7 @@ async def _measure(what: str, load: Load, seconds: float) -> dict[str, Any]:
 
     return {
         "id": f"{call.__name__}_{callers}",
-        "what": old_forms.spelled(what, old_forms.MEASUREMENTS),
+        "what": what,
         "messages": messages,
         "seconds": round(elapsed, 3),
         "a_second": round(messages / elapsed, 1),

@@ -1,13 +1,10 @@
 """`rqfast groups`: list the groups of a queue and what blocks them."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 from typing import Annotated, Literal, TypeAlias
 
 import typer
 
-from ..old_forms import current_state
 from ..transport.operating.admin import STATES
 from .common.console import print_list, print_text
 from .common.database import open_queue
@@ -19,7 +16,7 @@ Order: TypeAlias = Literal["oldest", "depth", "attempts"]
 
 
 def _check_state(state: str | None) -> str | None:
-    if state is not None and current_state(state) not in STATES:
+    if state is not None and state not in STATES:
         raise typer.BadParameter(f"{state!r} is not one of {', '.join(map(repr, STATES))}")
     return state
 

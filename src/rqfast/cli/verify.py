@@ -1,7 +1,5 @@
 """`rqfast verify`: check the data of the queues, and compare the nodes of a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import asdict
 from typing import Annotated
@@ -53,7 +51,7 @@ def verify(
     except (RqfastError, OSError) as error:
         raise CommandError(describe_error(error), UNKNOWN) from error
     if json:
-        json_line({"result": RESULT_NAMES[report.status], **asdict(report), "mended": report.repaired})
+        json_line({"result": RESULT_NAMES[report.status], **asdict(report)})
     else:
         _show(report)
     raise typer.Exit(report.status)

@@ -11,7 +11,6 @@ from typing import Annotated
 
 import typer
 
-from .. import old_forms
 from ..arguments.database_url import DatabaseUrl
 from ..errors import ConfigError, RqfastError
 from ..maintenance.schema_admin import read_schema
@@ -73,13 +72,12 @@ def web(
 
 def _first_queue(where: DatabaseUrl) -> str | None:
     """Return the queue that the page starts with if the database has no default queue."""
-    if not old_forms.ENABLED:
-        with suppress(RqfastError):
-            schema = asyncio.run(read_schema(where))
-            if "" not in schema.queues:
-                # Opening upgrades this queue. That is only meant if there is no other one.
-                current = (name for name in schema.queues if not needs_upgrade(schema.version(name)))
-                return next(iter(schema.queues) if len(schema.queues) == 1 else current, None)
+    with suppress(RqfastError):
+        schema = asyncio.run(read_schema(where))
+        if "" not in schema.queues:
+            # Opening upgrades this queue. That is only meant if there is no other one.
+            current = (name for name in schema.queues if not needs_upgrade(schema.version(name)))
+            return next(iter(schema.queues) if len(schema.queues) == 1 else current, None)
     return None
 
 

@@ -1,7 +1,5 @@
 """Metrics of the state of a queue, read at each scrape of Prometheus."""
 
-from __future__ import annotations
-
 import logging
 import os
 import threading
@@ -14,7 +12,6 @@ from typing import Any, NamedTuple
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import REGISTRY, Collector, CollectorRegistry
 
-from .. import old_forms
 from ..arguments import validation
 from ..errors import ConfigError, RqfastError
 from ..interrupts import raise_interrupt
@@ -204,14 +201,12 @@ def _families(readings: Sequence[tuple[str, TimedStats | None]]) -> list[Metric]
             "rqfast_oldest_running_age_seconds", "How long the oldest running message has been running. 0 if none is."
         ),
     }
-    for new, old in old_forms.AGES.items():
-        gauges[old] = gauge(f"rqfast_{old}_seconds", f"The same as rqfast_{new}_seconds.")
     for queue, reading in readings:
         up.add_metric([queue], 0.0 if reading is None else 1.0)
         if reading is None:
             continue
         seconds.add_metric([queue], reading.seconds)
-        for state, count in count_by_state(reading.stats, old=old_forms.ENABLED).items():
+        for state, count in count_by_state(reading.stats).items():
             messages.add_metric([queue, state], count)
         for name, family in gauges.items():
             family.add_metric([queue], float(getattr(reading.stats, name) or 0))

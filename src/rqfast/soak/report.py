@@ -1,7 +1,5 @@
 """Reports the result of a soak as text for the terminal, as an HTML page with a timeline, and as JSON."""
 
-from __future__ import annotations
-
 import platform
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -11,7 +9,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from .. import __version__, old_forms
+from .. import __version__
 from .checker import RULES
 from .events import has_zstd
 from .faults import LOST_REPLY
@@ -159,7 +157,6 @@ def _data(result: Result, missing: Sequence[str]) -> dict[str, Any]:
         "faults": {one.kind: one._asdict() for one in _count_faults(result) if one.kind != LOST_REPLY},
         "lost_replies": _lost_replies(result),
         "stalls": result.stalls,
-        **old_forms.soak_keys(result, missing),
     }
 
 

@@ -1,7 +1,5 @@
 """The public methods of the async transports. Each method starts its call at once and returns a future."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -45,7 +43,6 @@ from ..messages import (
     StoredMessage,
     WorkerInfo,
 )
-from ..old_forms import TransportType
 from ..tables.query_results import prefer_async
 from ..texts.redaction import repr_of
 from .operating.admin import AdminFactory, R
@@ -61,7 +58,7 @@ Progress: TypeAlias = Callable[[int], object] | None
 
 
 @marked_as_coroutine_functions
-class AsyncTransport(Generic[T], metaclass=TransportType):
+class AsyncTransport(Generic[T]):
     """A queue for asyncio, with the same methods as `Transport`.
 
     A method starts its call at once and returns a future, so calls happen in the order in which you make them. Await

@@ -1,7 +1,5 @@
 """The methods of all blocking transports."""
 
-from __future__ import annotations
-
 import logging
 import os
 import time
@@ -54,7 +52,6 @@ from ..messages import (
     StoredMessage,
     WorkerInfo,
 )
-from ..old_forms import TransportType
 from ..texts.redaction import repr_of
 from .operating.admin import AdminFactory, R
 from .operating.replay import Replay
@@ -65,7 +62,7 @@ from .types import T
 log: logging.Logger = logging.getLogger("rqfast")
 
 
-class Transport(Generic[T], metaclass=TransportType):
+class Transport(Generic[T]):
     """A queue: publish, claim and settle messages, and operate the queue.
 
     Threads may share it. Every call returns when its effect is committed.

@@ -1,7 +1,5 @@
 """Runs your own SQL statements on the database of a transport."""
 
-from __future__ import annotations
-
 from operator import itemgetter
 from typing import Any, overload
 
@@ -9,7 +7,6 @@ from .._core import Transaction
 from ..backends.base import Query, Rows
 from ..dispatch.claims.jobs import Job
 from ..errors import InvalidMessage, StatementError
-from ..old_forms import is_real
 from ..sql.exact_rows import decoded, encoded_query, is_select, may_have_lost_bytes, right_width
 from ..sql.user_statements import check_statements, name_statements, split_script
 from .aio import AsyncTransport
@@ -37,7 +34,7 @@ class Database:
     @overload
     def __new__(cls, transport: AsyncTransport[Any]) -> Database: ...
     def __new__(cls, transport: Any) -> Database:
-        self = super().__new__(BlockingDatabase if is_real(transport, Transport) else cls)
+        self = super().__new__(BlockingDatabase if isinstance(transport, Transport) else cls)
         self._transport = transport
         return self
 

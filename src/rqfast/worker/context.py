@@ -13,7 +13,6 @@ from ..arguments import validation
 from ..encoding.process_bound import ProcessBound
 from ..errors import InvalidMessage, RqfastError
 from ..messages import Duration, Header, PublishItem
-from ..old_forms import OldContext
 from ..sql.user_statements import check_statements
 from .call.threads import run_on_loop
 from .steps.steps import HandlerCall
@@ -33,7 +32,7 @@ class MessageLogger(logging.LoggerAdapter[logging.Logger]):
         return f"[group {extra['group']!r} seq {extra['seq']} attempt {extra['attempt']}] {msg}", kwargs
 
 
-class Context(OldContext, ProcessBound):
+class Context(ProcessBound):
     """The message that a handler works on."""
 
     __slots__ = ("_call", "_delivery", "_log")

@@ -11,7 +11,6 @@ from ..arguments import validation
 from ..arguments.collecting import collect
 from ..errors import _unpickle
 from ..messages import Duration, PublishItem
-from ..old_forms import OldAck, loads_old_pickles
 from ..texts.text import storable
 
 if TYPE_CHECKING:
@@ -81,7 +80,7 @@ class Outcome(Exception):
         return repr(self)
 
 
-class Ack(Outcome, OldAck):
+class Ack(Outcome):
     """The message is done.
 
     Args:
@@ -310,7 +309,6 @@ def is_plain_ack(outcome: Outcome | None) -> bool:
     return outcome is ACK or (isinstance(outcome, Ack | Drop) and outcome.is_empty)
 
 
-@loads_old_pickles
 @dataclass(slots=True)
 class Counts:
     """How many messages ended in which way. `worker.run()` returns it, and `worker.counts` has it during the run.

@@ -1,7 +1,5 @@
 """Describes which messages go to which handler, and what happens to those that fail."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import re
@@ -18,7 +16,6 @@ from ..arguments.group_filter import GroupFilter
 from ..errors import ConfigError
 from ..inbox.table import Address, Inbox, as_address, check_dead_letter
 from ..messages import Duration
-from ..old_forms import OldSubscription
 from .backoff import Backoff, as_backoff
 from .context import Context
 from .outcomes import Outcome
@@ -83,7 +80,7 @@ class RetryDefaults(NamedTuple):
         return self
 
 
-class Subscription(OldSubscription):
+class Subscription:
     """A source of messages and their handler. `@worker.subscriber` creates one.
 
     Creating a subscription does not connect to anything. Options that cannot work are refused at once.
@@ -359,7 +356,6 @@ class Subscription(OldSubscription):
         return vars(self) | {"retry_delay": None, "decoder": None, "_is_complete": False}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        self._decode = None  # Pickles of 0.3.0 and earlier lack it. With `decode=`, those releases could not pickle.
         vars(self).update(state, retry_delay=as_backoff(state["backoff"]))
         with suppress(ModelIncomplete):
             self._set_decoder()

@@ -21,7 +21,6 @@ from ..errors import ConfigError, InvalidMessage, NotTakenOver, QueueMissing, Rq
 from ..hooks import Event, Hooks, call_hooks, validate_hooks
 from ..inbox.table import Inbox
 from ..messages import Duration, Header
-from ..old_forms import OldWorker, is_real
 from ..sql.names import check_queue, queue_of
 from ..texts.redaction import redact_options, redact_url
 from ..transport.aio import AsyncTransport, PendingConnection
@@ -66,7 +65,7 @@ CANCEL_TIMEOUT = 0.3
 LOG_AFTER = 3.5
 
 
-class Worker(OldWorker, ProcessBound):
+class Worker(ProcessBound):
     """Claims messages, passes them to handlers, and settles them.
 
     A worker connects when `run` or `serve` is called, not before.
@@ -117,7 +116,7 @@ class Worker(OldWorker, ProcessBound):
     ) -> None:
         url_or_transport, options = redact_url(url_or_transport), redact_options(options)
         self._url_or_transport = url_or_transport
-        is_open = is_real(url_or_transport, AsyncTransport) and hasattr(url_or_transport, "_options")
+        is_open = isinstance(url_or_transport, AsyncTransport) and hasattr(url_or_transport, "_options")
         if not is_open and not isinstance(url_or_transport, str | os.PathLike | None):
             raise ConfigError(
                 f"a worker needs a URL, a path or an async transport, got {type(url_or_transport).__name__}; for a "
@@ -547,7 +546,6 @@ class Worker(OldWorker, ProcessBound):
         *,
         priority: int | None = None,
         delay: Duration | None = None,
-        retry_after: Duration | None = None,
         headers: Mapping[str, Header] | None = None,
         **options: Any,
     ) -> Any:
@@ -558,7 +556,6 @@ class Worker(OldWorker, ProcessBound):
             event: the payload.
             priority: the priority of the group, or of the row in a table.
             delay: seconds until the message is due.
-            retry_after: the former name of `delay`.
             headers: the message's headers.
             **options: more options of the queue, such as `rank`, `dedup_id` and `key`. See `Transport.publish`.
 
@@ -566,20 +563,17 @@ class Worker(OldWorker, ProcessBound):
             The message's seq (int). None for a table.
         """
         run = self._require_run("publish")
-        if delay is not None and retry_after is not None:
-            raise ConfigError("pass either delay= or retry_after=, not both; they mean the same")
-        due = retry_after if delay is None else delay
 
         async def publish() -> int | None:
             start = run.loop.time()
             seq: int | None = None
             if isinstance(to, str):
                 seq = await run.transport.publish(
-                    to, event, priority or 0, delay=0 if due is None else due, headers=headers, **options
+                    to, event, priority or 0, delay=0 if delay is None else delay, headers=headers, **options
                 )
             else:
                 await run.transport.publish_to(
-                    to, event, priority=priority, retry_after=due, headers=headers, **options
+                    to, event, priority=priority, retry_after=delay, headers=headers, **options
                 )
             if run.hooks.published and run.transport._hooks is None:
                 # The transport was passed open and has no hooks of its own.

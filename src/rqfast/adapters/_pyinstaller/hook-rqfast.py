@@ -9,8 +9,6 @@ hiddenimports: list[str] = [
     "rqfast.errors", "rqfast.interrupts",
     "rqfast.encoding.json_forms", "rqfast.encoding.model_checks", "rqfast.encoding.model_json",
     "rqfast.encoding.object_fields", "rqfast.encoding.refusals",
-    # Pickles of the first release name this module.
-    "rqfast.model",
     *modules_of("tables"),
     *modules_of("worker"),
 ]  # fmt: skip

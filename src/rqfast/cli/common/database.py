@@ -8,7 +8,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from ... import old_forms
 from ...arguments.database_url import URL_VARIABLE, DatabaseUrl, parse_database_url, sqlite_path
 from ...errors import ConfigError, QueueMissing, RqfastError
 from ...maintenance.schema_admin import read_schema
@@ -72,8 +71,6 @@ def open_queue(
 
 def only_queue(where: DatabaseUrl) -> str | None:
     """Return the name of the queue if the database has exactly one."""
-    if old_forms.ENABLED:
-        return None
     with suppress(RqfastError):
         names = list(asyncio.run(read_schema(where)).queues)
         return names[0] if len(names) == 1 else None

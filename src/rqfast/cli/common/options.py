@@ -1,12 +1,9 @@
 """Options and arguments that several commands share."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, TypeAlias
 
 import typer
 
-from ... import old_forms
 from ...arguments.database_url import QUEUE_VARIABLE, URL_VARIABLE
 from ...texts.units import parse_duration
 
@@ -24,7 +21,7 @@ Queue: TypeAlias = Annotated[
     typer.Option(
         "--queue",
         "-q",
-        envvar=None if old_forms.ENABLED else QUEUE_VARIABLE,
+        envvar=QUEUE_VARIABLE,
         help="Queue name. Omit it for the default queue, or if the database has only one.",
         metavar="NAME",
     ),

@@ -7,7 +7,6 @@ import time
 from contextlib import suppress
 from functools import partial
 
-from ... import old_forms
 from ...errors import SchemaError
 from ...maintenance.schema_admin import AdminConnection, warn_of_harel, with_admin_connection
 from ...messages import Stats
@@ -36,7 +35,7 @@ def read_stats(
         versions = {}
         with suppress(SchemaError):  # `open_queue` explains what is missing.
             versions = asyncio.run(with_admin_connection(where, _read_versions, CONNECT_RETRIES))
-    if queue is None and len(versions) == 1 and not old_forms.ENABLED:
+    if queue is None and len(versions) == 1:
         [name] = versions
     if versions.get(name) in (1, 2, 3):
         return asyncio.run(with_admin_connection(where, partial(_count, name, versions[name]), TIMEOUT)), []

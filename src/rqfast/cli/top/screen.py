@@ -1,7 +1,5 @@
 """The screen of `rqfast top`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -13,7 +11,6 @@ from rich.table import Table
 from rich.text import Text
 
 from ...messages import GroupInfo, Stats
-from ...old_forms import current_state
 from ...texts.text import MINUTE, age, amount, escape_control_characters
 from ...verify.report import NodeState
 from ..common.console import Column, ellipsize_middle, make_table, row_of
@@ -207,7 +204,7 @@ def _groups(groups: Sequence[GroupInfo], view: View, lines: int, width: int) -> 
         is_selected = group.group_id == view.selected
         name, *others, blocked = row_of(COLUMNS, group)
         row = (f"{'>' if is_selected else ' '} {name}", *others[:4], blocked)
-        style = "reverse" if is_selected else STYLES.get(current_state(group.state), "")
+        style = "reverse" if is_selected else STYLES.get(group.state, "")
         rows.append([Text(cell, style if is_selected or n == 1 else "") for n, cell in enumerate(row)])
     shown = len(columns) if width >= ALL_COLUMNS_WIDTH else FIRST_COLUMNS
     return make_table(columns[:shown], [row[:shown] for row in rows], width)

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
-from ... import old_forms
 from ...arguments.database_url import QUEUE_VARIABLE, URL_VARIABLE, parse_database_url
 from ...arguments.options import process_mark
 from ...backends.hub.address import HUB_VARIABLE
@@ -104,7 +103,7 @@ def work(
     if (worker := retries.run(partial(load, target))) is None:
         return
     default_log.after_import()
-    if queue is None and worker.options["queue"] is None and not old_forms.ENABLED:
+    if queue is None and worker.options["queue"] is None:
         queue = os.environ.get(QUEUE_VARIABLE)
     worker.use(url or None, queue=queue or None, create=create)
     if release_leases_of is not None:

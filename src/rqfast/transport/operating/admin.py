@@ -9,7 +9,6 @@ from typing import Any, TypeVar
 
 import orjson
 
-from ... import old_forms
 from ..._core import FIELDS, AdminOperation, Publish, check_id, load_json, unpack_event, worker_of_token
 from ...arguments import validation
 from ...arguments.group_filter import Prefixes, name_range, prefix_upper_bound, warn_of_star
@@ -186,8 +185,6 @@ class AdminFactory:
         return self.pauses.read(lambda paused: self._query(_stats, self._tally("stats_ready", now, paused), *others))
 
     def groups(self, state: Any, order: Any, limit: Any, after: Any, prefix: Any) -> Job[list[GroupInfo]]:
-        old_words = old_forms.ENABLED or str(state) in old_forms.STATES.values()
-        state = old_forms.current_state(state)
         if state is not None:
             validation.validate_choice(state, STATES, "state")
         validation.validate_choice(order, ORDERS, "order")
@@ -208,7 +205,7 @@ class AdminFactory:
                 raise InvalidMessage(
                     f"after: group {name!r} does not exist any more; pass its GroupInfo instead", "after"
                 )
-            return [_group(row, old_words) for row in rows[0]]
+            return [_group(row) for row in rows[0]]
 
         return self.pauses.read(lambda paused: self._query(answer, [*page, paused.encoded], *check))
 
@@ -463,14 +460,14 @@ def _schedule(row: list[Any]) -> ScheduleInfo:
     )
 
 
-def _group(row: list[Any], old_words: bool = False) -> GroupInfo:
+def _group(row: list[Any]) -> GroupInfo:
     group_id, state, priority, depth, seq, attempts, published_at, due, token, held_until, now, *more = row
     limited_by, free_at, sleeping = more
     held = held_until is not None and held_until >= now
     until = held_until if held else (free_at or due) if state == "delayed" else None
     return GroupInfo(
         group_id=group_id,
-        state=old_forms.STATES.get(state, state) if old_words else state,
+        state=state,
         until=_time(until),
         depth=depth,
         priority=priority,
