@@ -611,7 +611,6 @@ class Batch:
     exclusive: bool
     acks_count: int
     has_run_acks: bool
-    settles_runs: bool
     is_waited_for: bool
     has_callers: bool
     is_splittable: bool

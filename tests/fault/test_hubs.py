@@ -232,3 +232,35 @@ def test_a_client_on_uvloop_uses_the_hub(tmp_path):
     rqfast.connect(path).close()
     with HubInThread(path) as hub, asyncio.Runner(loop_factory=LOOPS["uvloop"]) as runner:
         runner.run(scenario())
+
+
+@pytest.mark.slow
+def test_a_worker_behind_a_hub_claims_few_large_events_ahead(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    url, sizes = str(tmp_path / "queue.db"), Counter[int]()
+    with rqfast.connect(url) as queue:
+        queue.publish_many((f"g{n}", "x" * 1_000_000 * (n >= 150)) for n in range(250))
+    with HubInThread(url) as hub:
+        worker = rqfast.Worker(url, hub=hub.address)
+
+        @worker.subscriber(max_attempts=5, dead_letter=True)
+        async def handle(event: str, ctx: rqfast.Context) -> None:
+            sizes[ctx.fence] += len(event)
+
+        assert worker.run(burst=True).acked == 250
+    assert max(sizes.values()) <= 16_000_000
+    assert not caplog.records
+
+
+def test_a_run_is_settled_behind_a_hub(tmp_path: Path) -> None:
+    url = str(tmp_path / "queue.db")
+    with rqfast.connect(url) as queue:
+        queue.publish_many(("g", n) for n in range(400))
+    with HubInThread(url) as hub, rqfast.connect(url, hub=hub.address) as queue:
+        # The large claim bypasses the hub, and the small one does not.
+        for limit, first in ((300, 0), (10, 2)):
+            run = queue.claim_run(limit=limit)
+            assert [(one.event, one.attempts) for one in run] == [(first + n, 1) for n in range(limit)]
+            queue.ack(run[0])
+            queue.ack(run[1])
+            queue.nack(run[2], count=False)
+        assert queue.stats().messages == 396

@@ -157,6 +157,14 @@ def test_who_may_connect() -> None:
     assert not may_connect(stranger, None) and not may_connect(stranger, "root" if sys.platform == "linux" else "wheel")
 
 
+@pytest.mark.parametrize("protocol", [1, "0.0.1"])
+def test_a_client_of_another_release_is_refused(tmp_path: Path, protocol: object) -> None:
+    url = str(tmp_path / "queue.db")
+    rqfast.connect(url, hub=False).close()
+    with HubInThread(url) as hub, RawClient(hub) as client:
+        assert "different versions of rqfast" in client.ask(hello(url) | {"protocol": protocol})["refused"]
+
+
 BAD = {
     "too long": (MAX_REQUEST + 100).to_bytes(4, "big"),
     "no JSON": frame(b"hello"),

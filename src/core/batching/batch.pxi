@@ -256,12 +256,6 @@ cdef class Batch:
         return any([call._has_caller() for call in self.calls()])
 
     @property
-    def settles_runs(self):
-        """True if any settlement belongs to a run."""
-        cdef Settlement call
-        return any([call.lease._run_id for call in self.acks + self.others])
-
-    @property
     def stream_calls(self):
         """How many of its operations belong to streams."""
         cdef Operation call

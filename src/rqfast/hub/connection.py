@@ -11,7 +11,7 @@ import orjson
 
 from .._core import Reply, Request, decode_request, encode_reply
 from ..backends.hub.address import peer_user
-from ..backends.hub.frames import FEATURES, MAX_REQUEST, FrameReader, frame
+from ..backends.hub.frames import MAX_REQUEST, FrameReader, frame
 from ..errors import RqfastError
 from ..sql.user_statements import check_for_hub
 from .merger import Merger
@@ -121,7 +121,7 @@ class ClientConnection(asyncio.BufferedProtocol):
         except LookupError, TypeError:
             self.refuse("it did not introduce itself correctly")
         else:
-            self._write(orjson.dumps({"welcome": True} | {name: True for name in FEATURES if name in hello}))
+            self._write(orjson.dumps({"welcome": True}))
 
     def refuse(self, reason: str) -> None:
         """Tell the client why it cannot use this hub, and close the connection."""

@@ -4,8 +4,6 @@ The client keeps its lanes and numbers. If the hub does not answer, the client s
 So a request takes effect once, whatever happens to the hub.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -20,7 +18,7 @@ from ...sql import Statements
 from ...sql.migrations import SCHEMA_VERSION
 from ..other_queues import other_queues
 from .connection import Answer, HubConnection
-from .frames import FEATURES, MAX_REQUEST, PROTOCOL, FrameReader, frame
+from .frames import MAX_REQUEST, PROTOCOL, FrameReader, frame
 
 log: logging.Logger = logging.getLogger("rqfast")
 
@@ -49,7 +47,7 @@ class HubClient:
         if self.path is None:
             return
         hello = {"protocol": PROTOCOL, "queue": self._queue, "database": database, "tables": SCHEMA_VERSION}
-        hello |= dict.fromkeys(FEATURES, True) | ({} if self._trim_log else {"keep_log": True})
+        hello |= {} if self._trim_log else {"keep_log": True}
         tried = asyncio.Event()
         self._connecting = start_background_task(self._stay_connected(self.path, hello, tried), "rqfast: hub")
         with contextlib.suppress(TimeoutError):
@@ -77,8 +75,7 @@ class HubClient:
             and batch.admin is None
             and batch.rows <= MAX_ROWS
             and batch.size <= MAX_REQUEST
-            and hub_takes_claims(batch, self._connection.takes_claims_ahead)
-            and (self._connection.knows_followers or not batch.settles_runs)
+            and hub_takes_claims(batch, True)
         )
 
     async def send(self, request: Request) -> Answer:

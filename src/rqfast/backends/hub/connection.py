@@ -1,7 +1,5 @@
 """One connection to a hub."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from typing import Any, cast
@@ -44,9 +42,6 @@ class HubConnection(asyncio.BufferedProtocol):
         self._last_message = -math.inf
         self._watch: asyncio.TimerHandle | None = None
         self._direct_until = -math.inf
-        self._takes_changes = False
-        self.takes_claims_ahead: bool = False
-        self.knows_followers: bool = False
         self._wakes: asyncio.Event | None = None
 
     @property
@@ -83,9 +78,9 @@ class HubConnection(asyncio.BufferedProtocol):
             self._write({"waits": takes_any})
 
     def report_changes(self, queues: list[str | None]) -> None:
-        """Let the hub wake the claims that wait for these queues. An older hub would close the connection."""
+        """Let the hub wake the claims that wait for these queues."""
         # A hub that hangs must not fill the memory of its clients.
-        if self._takes_changes and not self.closed.done() and not self._transport.get_write_buffer_size():
+        if not self.closed.done() and not self._transport.get_write_buffer_size():
             self._write({"changed": queues})
 
     def leave(self, reason: str) -> None:
@@ -153,9 +148,6 @@ class HubConnection(asyncio.BufferedProtocol):
             self._wakes.set()
             self._wakes = None
         elif "welcome" in message and not self.is_welcome.done():
-            self._takes_changes = "wakes" in message
-            self.takes_claims_ahead = "ahead" in message
-            self.knows_followers = "followers" in message
             self.is_welcome.set_result(None)
         elif "refused" in message:
             self.leave(f"refused this process: {message['refused']}")

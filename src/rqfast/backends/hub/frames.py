@@ -2,7 +2,7 @@
 
 A client sends
 
-    {"protocol": .., "queue": .., "database": .., "tables": ..}    once, first; it also names `FEATURES`
+    {"protocol": .., "queue": .., "database": .., "tables": ..}    once, first
     [lane, number, ..]                                             a request, see `encode_request`
     {"waits": any}                                                 its claims wait; `any`: they take each message
     {"changed": [queue, ..]}                                       it has written to these queues past the hub
@@ -10,8 +10,7 @@ A client sends
 
 and the hub answers
 
-    {"welcome": true, "wakes": ..}  the client may send requests; "wakes" allows "changed", "ahead" allows `is_ahead`,
-                                    and "followers" allows settlements of runs
+    {"welcome": true}               the client may send requests
     {"refused": text}               it may not, and the hub closes the connection
     [lane, number, ..]              the reply, see `encode_reply`
     [lane, number]                  this request was not applied here and will not be: ask the database
@@ -21,15 +20,13 @@ and the hub answers
     {}                              the hub works on the request; sent every `HEARTBEAT` seconds
 """
 
-from __future__ import annotations
-
 from typing import Any
 
+from ... import __version__
 from ..._core import load_reply
 
-PROTOCOL = 1
-# Older hubs of this protocol may lack these, so a client asks for them.
-FEATURES = ("wakes", "ahead", "followers")
+# Any release may change these messages, so a hub serves only the clients of its own.
+PROTOCOL: str = __version__
 HEARTBEAT = 0.25
 # Requests above this size gain nothing from a hub.
 MAX_REQUEST = 64 << 10
