@@ -86,7 +86,7 @@ def test_lone_call_cpu(server: Server, report: Report, sizes: Sizes) -> None:
                     times.append((time.process_time() - start) / work.messages * US)
 
     asyncio.run(run())
-    for table in ("posted", "messages"):
+    for table in ("posted", "rqfast_5_messages"):
         assert server.query(f"SELECT count(*) FROM {table}") == [(len(ours) * work.messages,)]
     server.execute("DROP TABLE posted")
     what = "client CPU of a lone async publish"

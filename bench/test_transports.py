@@ -6,10 +6,8 @@ The plugin runs one entry after the other. Lone calls differ too little for that
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from dataclasses import replace
 from operator import itemgetter
 from typing import Any
 
@@ -17,8 +15,6 @@ import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
 import rqfast
-from rqfast.arguments.database_url import parse_database_url
-from rqfast.maintenance.schema_admin import finish_migration
 
 from .harness.compare import LEGACY, PER_SECOND, RQFAST
 from .harness.entry import MIN_MESSAGES, TASKS, WRITE_TIME, Entry
@@ -147,32 +143,24 @@ def test_nack(entry: Entry, mode: str) -> None:
 
 
 def test_lone_calls(server: Server, report: Report, sizes: Sizes, pytestconfig: pytest.Config) -> None:
-    """rqfast has the default queue, first with its triggers for legacy clients. The other side's tables have none."""
+    """rqfast has the default queue, and the other side has tables of its own."""
     option, target = pytestconfig.option, Target(server.name, server.leader_url)
     delay = option.rtt + option.node_rtt
     messages = max(MIN_MESSAGES, round(LONE_MESSAGES * sizes.factor / (1 + delay / WRITE_TIME)))
     rounds = option.rounds or (2 if sizes is QUICK or delay else LONE_ROUNDS)
     pairs = {work: Pair(RQFAST, LEGACY, itemgetter(work)) for work in LONE_GOALS}
-    # Both phases share the time for extra rounds.
-    turns = replace(schedule, extra_seconds=schedule.extra_seconds / 2).turns
-
-    def measure(phase: str) -> None:
-        rates: dict[str, list[dict[str, float]]] = {RQFAST: [], LEGACY: []}
-        with ExitStack() as stack:
-            queues = {
-                RQFAST: stack.enter_context(rqfast.connect(server.url, decode=Event.model_validate_json)),
-                LEGACY: PurePython(target, stack.enter_context(target.scratch_queue()), stack).blocking,
-            }
-            for side in turns(rounds, rates, list(pairs.values())):
-                rates[side].append(lone.rates_of(queues[side], messages))
-        for work, pair in pairs.items():
-            ours, theirs = map(list, pair.ratio(rates))
-            what, goal = f"{work}, {phase}", None if delay else LONE_GOALS[work][server.nodes > 1]
-            report.add(Row("one call at a time", server.name, what, LEGACY, PER_SECOND, ours, theirs, goal))
-
-    measure("during a move")
-    assert asyncio.run(finish_migration(parse_database_url(server.url))).triggers, "the queue had no triggers to remove"
-    measure("after `schema finish`")
+    rates: dict[str, list[dict[str, float]]] = {RQFAST: [], LEGACY: []}
+    with ExitStack() as stack:
+        queues = {
+            RQFAST: stack.enter_context(rqfast.connect(server.url, decode=Event.model_validate_json)),
+            LEGACY: PurePython(target, stack.enter_context(target.scratch_queue()), stack).blocking,
+        }
+        for side in schedule.turns(rounds, rates, list(pairs.values())):
+            rates[side].append(lone.rates_of(queues[side], messages))
+    for work, pair in pairs.items():
+        ours, theirs = map(list, pair.ratio(rates))
+        goal = None if delay else LONE_GOALS[work][server.nodes > 1]
+        report.add(Row("one call at a time", server.name, work, LEGACY, PER_SECOND, ours, theirs, goal))
 
 
 @each_side

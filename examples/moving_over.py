@@ -1,32 +1,29 @@
-"""Migrate from the pure-Python transport, worker by worker, while messages keep coming.
+"""Move over from the pure-Python transport while its publisher keeps running.
 
     python examples/moving_over.py http://host:4001
 
-Two legacy workers and a legacy publisher are running. The first rqfast worker upgrades the tables and joins them. The
-legacy workers then stop one by one, and the publisher changes last. No message is lost or handled twice, and every
-group stays in order.  docs/guides/moving-over.md has the steps.
+The old worker stops, rqfast takes over the queue, and a new worker continues. The publisher changes last. No message is
+lost or handled twice, and every group stays in order. docs/guides/moving-over.md has the steps.
 """
 
-from __future__ import annotations
-
-import asyncio
 import json
+import subprocess
 import sys
 import time
 import uuid
-from collections import Counter, defaultdict
+from collections import defaultdict
+from collections.abc import Callable
 from typing import Any
 from urllib.request import Request, urlopen
 
-from rqfast import Context, Worker, connect_async
-from rqfast.worker.lifespan import serving
+from rqfast import Context, Worker, connect
 
 GROUPS = 8
 EACH = 40  # messages per stage
 
 
 class OldTransport:
-    """The part of the legacy client that this example needs. Each call blocks."""
+    """The part of the pure-Python transport that this example needs. Each call blocks."""
 
     def __init__(self, url: str) -> None:
         self.url = url.partition(",")[0]
@@ -81,85 +78,65 @@ class OldTransport:
         self.send("execute", "DELETE FROM messages WHERE seq = ?", seq)
 
 
-class Journal:
-    """A record of who handled what."""
-
-    def __init__(self) -> None:
-        self.by: Counter[str] = Counter()
-        self.numbers: dict[str, list[int]] = defaultdict(list)
-
-    def done(self, who: str, group_id: str, number: int) -> None:
-        """Record a message."""
-        self.by[who] += 1
-        self.numbers[group_id].append(number)
+def schema(command: str, url: str) -> None:
+    """Run `rqfast schema COMMAND`, as an operator would."""
+    subprocess.run([sys.executable, "-m", "rqfast.cli", "schema", command, "--url", url], check=True)
 
 
-async def old_worker(url: str, name: str, journal: Journal) -> None:
-    """Run a legacy worker until it is cancelled. It finishes its message first."""
-    old = await asyncio.to_thread(OldTransport, url)
-
-    def handle_next() -> None:
-        if (found := old.claim()) is not None:
-            seq, group_id, number = found
-            journal.done(name, group_id, number)
-            old.ack(seq)
-
-    while True:
-        message = asyncio.ensure_future(asyncio.to_thread(handle_next))
-        try:
-            await asyncio.shield(message)
-        except asyncio.CancelledError:
-            await message
-            raise
+def fails(call: Callable[[], object]) -> bool:
+    """Return True if the database refuses a call of the old transport."""
+    try:
+        call()
+    except RuntimeError:
+        return True
+    return False
 
 
-async def main(url: str) -> None:
-    """Run all stages in order."""
-    journal = Journal()
-    old = OldTransport(url)
-    numbers = iter(range(10**6))
+def main(url: str) -> None:
+    """Run all steps in order."""
+    handled: dict[str, list[int]] = defaultdict(list)
+    numbers = iter(range(4 * EACH))
 
-    async def publish_old() -> None:
+    def publish_with(publish: Callable[[str, int], object]) -> None:
         for _ in range(EACH):
             number = next(numbers)
-            await asyncio.to_thread(old.publish, f"account-{number % GROUPS}", number)
+            publish(f"account-{number % GROUPS}", number)
 
-    # 1. Only legacy clients.
-    workers = [asyncio.ensure_future(old_worker(url, f"old {n}", journal)) for n in (1, 2)]
-    await publish_old()
-    print(f"old workers alone: {sum(journal.by.values())} done")
+    # The old worker handles some messages and stops. The old publisher continues.
+    old = OldTransport(url)
+    publish_with(old.publish)
+    for _ in range(EACH // 2):
+        if found := old.claim():
+            seq, group_id, number = found
+            handled[group_id].append(number)
+            old.ack(seq)
+    publish_with(old.publish)
 
-    # 2. The first rqfast worker upgrades the tables. The legacy workers continue as before.
-    worker = Worker(url, name="new", max_poll=0.05)
+    schema("upgrade", url)
+    print("the old worker is locked out:", fails(old.claim))
+    publish_with(old.publish)
+
+    worker = Worker(url)
 
     @worker.subscriber()
     async def handle(number: int, ctx: Context) -> None:
-        journal.done("new", ctx.group, number)
+        handled[ctx.group].append(number)
 
-    async with serving(worker):
-        await publish_old()
-        # 3. Stop the legacy workers one by one. Each finishes its message.
-        for position, old_one in enumerate(workers, 1):
-            old_one.cancel()
-            await asyncio.wait((old_one,))
-            await publish_old()
-            print(f"old worker {position} is gone: {sum(journal.by.values())} done")
-        # 4. Change publishers last. They can now use `delay`, `rank`, `dedup_id` and so on.
-        async with connect_async(url) as queue:
-            for _ in range(EACH):
-                number = next(numbers)
-                await queue.publish(f"account-{number % GROUPS}", number)
-            while (await queue.stats()).messages:
-                await asyncio.sleep(0.05)
-    # 5. After the last legacy process has stopped: rqfast schema finish --url URL
+    worker.run(burst=True)
 
-    in_order = sum(done == sorted(done) for done in journal.numbers.values())
-    once = sorted(number for done in journal.numbers.values() for number in done) == list(range(5 * EACH))
-    print(f"{sum(journal.by.values())} messages, each once: {once}; {in_order} groups in order")
-    print("all three took part:", sorted(journal.by) == ["new", "old 1", "old 2"])
+    # The publisher changes last. It can now use `delay`, `rank`, `dedup_id` and so on.
+    with connect(url) as queue:
+        publish_with(queue.publish)
+    schema("finish", url)
+    print("the old publisher is locked out:", fails(lambda: old.publish("account-0", -1)))
+    worker.run(burst=True)
+
+    in_order = sum(done == sorted(done) for done in handled.values())
+    every = sorted(number for done in handled.values() for number in done)
+    print(f"{len(every)} messages, each once: {every == list(range(4 * EACH))}; {in_order} groups in order")
 
 
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit("usage: python examples/moving_over.py http://host:4001")
-    asyncio.run(main(sys.argv[1]))
+    main(sys.argv[1])

@@ -11,6 +11,8 @@ from typing import Any
 
 from pytest_benchmark.fixture import BenchmarkFixture
 
+from rqfast.sql.names import table_names
+
 from ..sides.transports import PurePython
 from .sizes import Sizes
 from .target import Target
@@ -97,7 +99,7 @@ class Entry:
     def stored(self) -> list[tuple[str, int, bool]]:
         """Return each message in the order of publishing: its group, its number, and whether it is claimed."""
         columns = "group_id, event->>'number', locked_by IS NOT NULL"
-        found = self._target.query(f'SELECT {columns} FROM "rqfast_{self._queue}_messages" ORDER BY seq')
+        found = self._target.query(f'SELECT {columns} FROM "{table_names(self._queue)["messages"]}" ORDER BY seq')
         return [(group, number, bool(is_claimed)) for group, number, is_claimed in found]
 
     def _scaled(self, messages: int, tasks: int) -> int:

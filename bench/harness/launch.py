@@ -67,6 +67,8 @@ class Program:
             check_published(server, None, replace(work, messages=messages + self.other_groups))
         else:
             check_worked(server, None, work, done, self.other_groups if self.drains else None)
+        if self.legacy:
+            server.drop(None)  # rqfast refuses to open the default queue next to these tables.
         return cost
 
     def launch(

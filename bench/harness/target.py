@@ -16,6 +16,7 @@ import requests
 
 from rqfast import ConfigError
 from rqfast.arguments.database_url import parse_nodes
+from rqfast.sql.names import table_names
 from tests.support.link import Delays, Links
 
 from ..reference import wire
@@ -60,13 +61,13 @@ class Target:
         finally:
             registry = self._drops("rqfast_schema")
             forget = [["DELETE FROM rqfast_schema WHERE queue=?", name]] if registry else []
-            if drops := self._drops(f"rqfast_{name}_*"):
+            if drops := self._drops(table_names(name)["state"].removesuffix("state") + "*"):
                 self.execute(*forget, *drops)
             if registry and not had_registry:
                 # If another program has created a queue since, the INSERT fails and the shared tables stay.
                 guard = ["INSERT INTO rqfast_schema SELECT * FROM rqfast_schema"]
                 with suppress(RuntimeError):
-                    self.execute(guard, *registry, *self._drops("rqfast_database"))
+                    self.execute(guard, *registry, *self._drops("rqfast_database"), *self._drops("rqfast_paused"))
 
     def _drops(self, pattern: str) -> list[list[str]]:
         found = self.query(

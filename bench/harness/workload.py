@@ -33,17 +33,21 @@ def fill(server: Server, queue: str | None, work: Work) -> None:
         transport.publish_many(work.rows())
 
 
+def _messages_table(server: Server, queue: str | None) -> str:
+    """Return the table of a queue's messages. The pure-Python transport and releases up to 0.5.0 have another name."""
+    ours = Statements(queue).names["messages"]
+    return ours if queue or server.query(f"SELECT 1 FROM sqlite_master WHERE name='{ours}'") else "messages"
+
+
 def check_published(server: Server, queue: str | None, work: Work) -> None:
     """Fail unless the queue has each message once and in order."""
-    names = Statements(queue).names
+    table = _messages_table(server, queue)
     number = "event->>'number'"
-    found = server.query(
-        f'SELECT count(*), count(DISTINCT {number}), min({number}), max({number}) FROM "{names["messages"]}"'
-    )[0]
+    found = server.query(f'SELECT count(*), count(DISTINCT {number}), min({number}), max({number}) FROM "{table}"')[0]
     assert found == (work.messages, work.messages, 0, work.messages - 1), f"lost or doubled: {found} of {work}"
     inverted = server.query(
         f"SELECT count(*) FROM (SELECT {number} AS n, lag({number}) OVER (PARTITION BY group_id ORDER BY seq) AS p "
-        f'FROM "{names["messages"]}") WHERE n<=p'
+        f'FROM "{table}") WHERE n<=p'
     )[0]
     assert inverted == (0,), f"{inverted[0]} messages overtook another of their group"
 
@@ -53,7 +57,7 @@ def check_worked(
 ) -> None:
     """Fail unless `done` has each message once, in the order of its group, and `left` remain, if that is given."""
     if left is not None:
-        found = server.query(f'SELECT count(*) FROM "{Statements(queue).names["messages"]}"')
+        found = server.query(f'SELECT count(*) FROM "{_messages_table(server, queue)}"')
         assert found == [(left,)], f"{found[0][0]} messages were left, not {left}"
     of_group: dict[str, list[int]] = {}
     for group, number in done:

@@ -1,4 +1,4 @@
-"""The pure-Python transport that rqfast replaces: the baseline of the benchmarks and the old side of mixed tests.
+"""The pure-Python transport that rqfast replaces: the baseline of the benchmarks and the old side of tests/moving.
 
 A queue on rqlite over plain HTTP, one call at a time, with the faults that it is known for; tests/reference pins both.
 Nothing here is meant to be mended.

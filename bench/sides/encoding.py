@@ -26,6 +26,7 @@ from ..harness.workload import HOLDER, VISIBILITY, Work
 from .program import MAX_BYTES, MAX_ROWS, WINDOW, texts_of
 
 LANE = "0123456789abcdef"
+MESSAGES = Statements(None).names["messages"]
 MAX_GROUP, MAX_EVENT = 1024, 16 << 20
 NUMBERS = (float, int)
 LEASE_FIELDS = attrgetter(
@@ -244,7 +245,7 @@ def publish_row(side: str, work: Work) -> Timed:
     rows, core = list(work.rows()), CoreClient()
     with new_queue() as (_, send):
         core.publish(rows, send)
-        stored = send.query("SELECT seq, group_id, event FROM messages ORDER BY seq")
+        stored = send.query(f"SELECT seq, group_id, event FROM {MESSAGES} ORDER BY seq")
     assert [(group, loads(event)) for _, group, event in stored] == rows
     template = Template(send.request, publish_parameters(rows))
 
@@ -288,7 +289,7 @@ def ack_row(side: str, work: Work) -> Timed:
         while claimed := queue.claim_many(HOLDER, VISIBILITY, 1000):
             leases += claimed
         core.ack(leases, send)
-        assert not send.query("SELECT seq FROM messages")
+        assert not send.query(f"SELECT seq FROM {MESSAGES}")
     plain: list[Any] = [PlainLease() for _ in leases]
     for copy, lease in zip(plain, leases, strict=True):
         copy.seq, copy.group_id, copy.token = lease.seq, lease.group_id, lease.token

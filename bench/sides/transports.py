@@ -15,6 +15,7 @@ import httpx
 import orjson
 
 import rqfast
+from rqfast.sql.names import table_names
 
 from ..harness.target import TIMEOUT, Target
 from ..harness.workload import HOLDER, VISIBILITY, Work
@@ -66,8 +67,9 @@ class PurePython:
 
     def __init__(self, target: Target, queue: str, stack: ExitStack) -> None:
         self._target = target
-        # It knows only the tables of the default queue. So each statement is renamed once, before it is first sent.
-        self._rename = cache(lambda sql: re.sub(r"\b(messages|groups)\b", rf"rqfast_{queue}_\1", sql))
+        # Its tables get the names of the scratch queue's. Each statement is renamed once, before it is first sent.
+        names = table_names(queue)
+        self._rename = cache(lambda sql: re.sub(r"\b(messages|groups)\b", lambda match: names[match[0]], sql))
         self._execute(*statements.TABLES)
         self.blocking = stack.enter_context(closing(_Blocking(target, self._renamed)))
 

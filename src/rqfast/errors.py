@@ -130,8 +130,8 @@ class StatementError(RqfastError, RuntimeError):
     def __init__(self, message: str, text: str = "", statement: str = "") -> None:
         if statement.startswith(OTHER_QUEUE) and "no such table" in text:
             message += "; this queue does not exist yet, so open it once to create it"
-        elif statement.startswith(OTHER_QUEUE) and "rqfast_schema.revision" in text:
-            message += "; the tables of this queue are too old for if_waiting, so run `rqfast schema upgrade`"
+        elif statement.startswith(OTHER_QUEUE) and "rqfast_schema.version" in text:
+            message += "; this queue needs `rqfast schema upgrade` first"
         super().__init__(message)
         self.text = text
         self.statement = statement
@@ -191,7 +191,7 @@ class QueueMissing(SchemaError):
 
 
 class NotTakenOver(QueueMissing):
-    """The tables of harel exist, but rqfast has not opened them yet. Internal, like its base."""
+    """The tables of harel exist, but rqfast has not taken them over yet. Internal, like its base."""
 
 
 _MAX_LISTED = 5_000_000

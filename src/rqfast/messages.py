@@ -105,7 +105,7 @@ class GroupInfo:
         head_seq: id of the first message. None if a paused group is empty.
         head_attempts: how often the first message was claimed.
         worker_id: the worker that has claimed the first message, or None.
-        oldest_age: seconds since the first message was published. None if a legacy client published it.
+        oldest_age: seconds since the first message was published. None if harel published it.
         limited_by: the prefix of the limit that delays it, or None. "" is the limit of all groups.
         sleeping: whether the first message waits in `Context.sleep`, and not after a failure.
     """
@@ -149,7 +149,7 @@ class StoredMessage(Generic[T_co]):
         priority: priority of the group, 0 to 4.
         attempts: how often the message was claimed.
         rank: order within the group. Smaller ranks come first.
-        published_at: when it was published, in seconds since 1970. None if a legacy client published it.
+        published_at: when it was published, in seconds since 1970. None if harel published it.
         due_at: when it becomes due, in seconds since 1970.
         key: the name that the publisher gave the message, or None. See `Transport.find`.
         error: the exception of the last failed attempt, as text, or None.

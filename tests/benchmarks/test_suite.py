@@ -87,11 +87,10 @@ def test_each_kind_of_work_is_a_group_with_an_entry_for_each_side(tmp_path):
     assert len(list(tmp_path.glob("chart*.svg"))) == len(groups)
     tables = shown.split("one call at a time, ")[1:]
     assert len(tables) == (2 if find_rqlited() else 1)
-    assert all(table.count("pure-Python transport") == 8 for table in tables)
+    assert all(table.count("pure-Python transport") == 4 for table in tables)
 
     alternating = check_summary(shown, tmp_path / "run.json")
-    assert len(alternating) == 8 * len(tables)
-    assert sum(work.endswith("after schema finish") for _, work in alternating) == 4 * len(tables)
+    assert len(alternating) == 4 * len(tables)
     assert [rate for cells in alternating.values() for rate in cells[:2]] == re.findall(r"(\S+) /s", "".join(tables))
     assert "mean little, because --quick" in shown and ("rqlited is missing" in shown) == (not find_rqlited())
 
@@ -244,5 +243,5 @@ def test_the_long_run_and_the_lone_calls_reach_the_page(tmp_path: Path) -> None:
 
     render.write(results, tmp_path)
     page = (tmp_path / "docs/benchmarks.md").read_text(encoding="utf-8")
-    for start in ("the largest `raft.db`", "`publish`, one call at a time", "`nack`, after `schema finish`"):
+    for start in ("the largest `raft.db`", "`publish`, one call at a time", "`nack`"):
         assert f"\n| {start} |" in page

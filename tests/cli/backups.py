@@ -15,7 +15,7 @@ from tests.support.proxy import Proxy
 
 DAMAGE = {
     "empty": lambda data: b"",
-    "text": lambda data: b"DROP TABLE messages;" * 100,
+    "text": lambda data: b"DROP TABLE rqfast_5_messages;" * 100,
     "half": lambda data: data[: len(data) // 2],
     "last byte": lambda data: data[:-1],
     "one page": lambda data: data[:4096] + b"\xff" * 4096 + data[8192:],
@@ -58,7 +58,7 @@ def saved_events(file: str = "backup.db") -> list[object]:
 
 def dump_without_counters(file: str) -> list[str]:
     """Return what `dump` does, except the rows with the ids and fences, which a restore raises."""
-    return [line for line in dump(file) if '"sqlite_sequence"' not in line and 'INTO "rqfast_state"' not in line]
+    return [line for line in dump(file) if '"sqlite_sequence"' not in line and 'INTO "rqfast_5_state"' not in line]
 
 
 def dump(file: str) -> list[str]:

@@ -155,7 +155,7 @@ def test_pages_are_checked_even_if_their_sql_is_unknown(name: str, auto_vacuum: 
         (3_038_000, future_sql("v")),
         (3_038_000, "UPDATE sqlite_master SET sql='CREATE INDEX i ON t(a+1)' WHERE name='i'"),
         (9_000_000, "UPDATE sqlite_master SET sql='CREATE INDEX j ON u(b)' WHERE name='j'"),
-        (9_000_000, future_sql("messages")),
+        (9_000_000, future_sql("rqfast_5_messages")),
         (9_000_000, "UPDATE sqlite_master SET sql=sql||' !; -- more' WHERE name='v'"),
         (9_000_000, "UPDATE sqlite_master SET sql=sql||' ! '||x'ff' WHERE name='v'"),
         (9_000_000, "UPDATE sqlite_master SET name='w' WHERE name='v'"),

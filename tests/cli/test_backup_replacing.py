@@ -63,7 +63,7 @@ CHANGES = {
     "a publish": lambda file: publish(file, 2),
     "a command": lambda file: call("stats", "--url", file).ok,
     "an own table": lambda file: sql(file, "CREATE TABLE t(a)"),
-    "one value": lambda file: sql(file, "UPDATE messages SET event='2'"),
+    "one value": lambda file: sql(file, "UPDATE rqfast_5_messages SET event='2'"),
     "a version": lambda file: sql(file, "PRAGMA user_version=1"),
     "a queue that has left WAL mode": lambda file: (publish(file, 2), sql(file, "PRAGMA journal_mode=DELETE")),
 }

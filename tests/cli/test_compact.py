@@ -46,11 +46,11 @@ def after_a_backlog(path: str | Path = "q.db", script: str = "", *, gone: int = 
 
 def test_an_old_file_shrinks_by_itself_afterwards() -> None:
     after_a_backlog()
-    groups = sql("SELECT rowid,* FROM groups ORDER BY rowid")
+    groups = sql("SELECT rowid,* FROM rqfast_5_groups ORDER BY rowid")
     result = json.loads(compact().out)
     assert result["bytes_before"] > 10_000_000 and result["shrinks_by_itself"]
     assert result["bytes"] == os.path.getsize("q.db") < 500_000
-    assert sql("SELECT rowid,* FROM groups ORDER BY rowid") == groups
+    assert sql("SELECT rowid,* FROM rqfast_5_groups ORDER BY rowid") == groups
     after_a_backlog()
     assert os.path.getsize("q.db") < 1_000_000
     assert compact().status == call("verify", "--url", "q.db").status == 0

@@ -21,7 +21,7 @@ def test_commands_show_and_export_compressed_payloads(place):
     for command in (["peek", "g"], ["find", "k"]):
         assert call(*command, "--payload", "--json", *place.options).ok.json[0]["raw"] == text
     with place.open() as queue:
-        forms = rqfast.Database(queue).query(f"SELECT substr(event,1,5) FROM rqfast_{place.name}_messages")
+        forms = rqfast.Database(queue).query(f"SELECT substr(event,1,5) FROM rqfast_5_{place.name}_messages")
         assert [form for (form,) in forms] == ["zstd:"] * 2
         for _ in range(2):
             queue.dead_letter(queue.claim(), "no")

@@ -86,7 +86,7 @@ def test_a_rewritten_file_is_refused(changed: tuple[int, ...]) -> None:
 def test_lines_that_were_sent_but_not_confirmed_cannot_change() -> None:
     assert resume(rows(1)).ok
     with closing(sqlite3.connect("q.db")) as database:
-        database.execute("CREATE TRIGGER broken BEFORE INSERT ON messages BEGIN SELECT raise(ABORT,'no'); END")
+        database.execute("CREATE TRIGGER broken BEFORE INSERT ON rqfast_5_messages BEGIN SELECT raise(ABORT,'no'); END")
         assert resume(rows(1, 2, 3, 4, 5)).status != 0
         database.execute("DROP TRIGGER broken")
     assert "first 5 lines have changed" in resume(rows(1, 2, 3, 4, 9)).err

@@ -51,7 +51,7 @@ def unconfirmed():
 @contextmanager
 def refusing(place):
     with place.open() as queue:
-        database, table = rqfast.Database(queue), f"rqfast_{place.name}_messages"
+        database, table = rqfast.Database(queue), f"rqfast_5_{place.name}_messages"
         database.execute(f"CREATE TRIGGER {table}_no BEFORE INSERT ON {table} BEGIN SELECT raise(ABORT,'no'); END")
         yield
         database.execute(f"DROP TRIGGER {table}_no")
@@ -79,7 +79,7 @@ def test_it_is_an_import_without_deduplication_ids(place):
     assert saved.keys() == {"source", "run", "lines", "published", "first", "sent", "digest", "target"}
     with place.open() as queue, closing(sqlite3.connect(place.url)) as database:
         assert [(one.name, one.stored) for one in queue.imports()] == [(saved["run"], 3)]
-        assert database.execute(f"SELECT count(*) FROM rqfast_{place.name}_dedup").fetchall() == [(0,)]
+        assert database.execute(f"SELECT count(*) FROM rqfast_5_{place.name}_dedup").fetchall() == [(0,)]
 
 
 def test_rejected_and_blank_lines_do_not_shift_the_position(place):
@@ -127,7 +127,7 @@ def forget(place):
 def test_a_job_continues_after_years(place):
     assert publish(place, lines(1, 2)).ok
     with place.open() as queue:
-        rqfast.Database(queue).execute(f"UPDATE rqfast_{place.name}_imports SET used_at=used_at-4000*86400")
+        rqfast.Database(queue).execute(f"UPDATE rqfast_5_{place.name}_imports SET used_at=used_at-4000*86400")
     assert publish(place, lines(1, 2, 3)).ok
     assert handle(place) == [1, 2, 3]
 
@@ -230,7 +230,7 @@ def test_a_request_of_a_killed_run_arrives_after_the_next_has_read_the_position(
         with subprocess.Popen(command, env=variables) as killed:
             late.wait(timeout=60)
             killed.kill()
-        first_write = proxy.delay(match=contains(f'INTO \\"rqfast_{place.name}_imports'))
+        first_write = proxy.delay(match=contains(f"INTO rqfast_5_{place.name}_imports"))
         with subprocess.Popen(command, env=variables) as second, place.open() as queue:
             first_write.wait(timeout=60)
             late.release()

@@ -72,7 +72,7 @@ def test_they_rise_in_queues_that_the_backup_lacks(url):
 def test_a_backup_that_is_further_keeps_its_numbers(url):
     handle_in("further.db", {})
     sql("further.db", "UPDATE sqlite_sequence SET seq=10000000000")
-    sql("further.db", "UPDATE rqfast_state SET turn=10000000000")
+    sql("further.db", "UPDATE rqfast_5_state SET turn=10000000000")
     before = handle_in("further.db", {})
     handle_in(url, {})
     assert restore(url, "further.db").ok
@@ -82,7 +82,7 @@ def test_a_backup_that_is_further_keeps_its_numbers(url):
 @pytest.mark.parametrize("version", RELEASED, ids=str)
 def test_they_rise_with_a_backup_of_an_older_format(version):
     handle_in("q.db", {})
-    sql("q.db", "UPDATE sqlite_sequence SET seq=5000000; UPDATE rqfast_state SET turn=5000000")
+    sql("q.db", "UPDATE sqlite_sequence SET seq=5000000; UPDATE rqfast_5_state SET turn=5000000")
     before = handle_in("q.db", {})
     assert restore("q.db", str(unpack(version, Path.cwd()))).ok
     assert have_risen(before, handle_in("q.db", {}))
@@ -107,9 +107,9 @@ def test_they_rise_with_a_backup_of_legacy_tables():
 @pytest.mark.parametrize(
     "damage",
     [
-        "DROP TABLE rqfast_state",
-        "UPDATE rqfast_state SET turn=9223372036854775807",
-        "UPDATE sqlite_sequence SET seq=9223372036854775807 WHERE name='messages'",
+        "DROP TABLE rqfast_5_state",
+        "UPDATE rqfast_5_state SET turn=9223372036854775807",
+        "UPDATE sqlite_sequence SET seq=9223372036854775807 WHERE name='rqfast_5_messages'",
         "UPDATE rqfast_schema SET queue='it''s' WHERE queue=''",
     ],
 )

@@ -6,8 +6,8 @@ import sqlite3
 from contextlib import closing
 
 import rqfast
-from rqfast.sql.migrations import SCHEMA_VERSION
 from rqfast.sql.names import table_names
+from rqfast.sql.objects import SCHEMA_VERSION
 from tests.cli.place import Place
 from tests.support.command import call
 
@@ -32,7 +32,7 @@ def test_show(place: Place) -> None:
     shown = call("schema", "show", "--url", place.url).ok.out
     assert f"{place.name} (version {SCHEMA_VERSION})" in shown
     (found,) = call("schema", "show", "--url", place.url, "--json").ok.json
-    assert found["queues"][place.name] == SCHEMA_VERSION and "plain" in found
+    assert found["queues"][place.name] == SCHEMA_VERSION and found["harel_publishers"] is False
 
 
 def test_check(place: Place) -> None:
@@ -71,6 +71,16 @@ def test_upgrade_takes_over_the_tables_of_the_plain_transport() -> None:
     assert call("stats", "--url", "q.db", "--json").ok.json[0]["messages"] == 1
     assert call("schema", "upgrade", "--url", "q.db").ok.out.startswith("Nothing to do: ")
     assert call("schema", "upgrade", "--url", "q.db", "--json").ok.json == [{"upgraded": False}]
+
+
+def test_upgrade_asks_before_it_takes_over_tables_next_to_other_queues() -> None:
+    execute("q.db", *PLAIN)
+    rqfast.connect("q.db", queue="shop").close()
+    asked = call("schema", "upgrade", "--url", "q.db")
+    assert asked.status != 0 and "belong to the pure-Python transport" in " ".join(asked.out.split())
+    assert call("schema", "upgrade", "--url", "q.db", "-q", "shop").ok.out.startswith("Nothing to do: ")
+    assert call("schema", "show", "--url", "q.db", "--json").ok.json[0]["not_taken_over"] == [""]
+    assert "Upgraded " in call("schema", "upgrade", "--url", "q.db", "--yes").ok.out
 
 
 def test_each_column_of_the_nodes_has_a_heading(place: Place) -> None:

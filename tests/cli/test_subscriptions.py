@@ -1,8 +1,5 @@
 """The commands show subscriptions and their pauses, also without a worker."""
 
-import json
-import time
-
 import pytest
 
 import rqfast
@@ -81,16 +78,6 @@ def test_an_inbox_has_no_numbers(place, queue, run):
     assert listed(run, "backlog") == {"billing": (1,), "rows": (None,)}
 
 
-@pytest.mark.parametrize(("silent", "workers"), [(0, 1), (3600, 0)])
-def test_a_worker_that_reports_no_selections(place, queue, run, silent, workers):
-    serves = ["a (groups 'x'..)", "b (groups 'x1', \"'\")", "c (every group)", "d (groups 'a', 'b', 'c', ..)"]
-    at, about = time.time() - silent, json.dumps({"serves": serves})
-    rqfast.Database(queue).execute(f"INSERT INTO rqfast_{place.name}_workers VALUES('old',?,?,?)", at, at, about)
-    queue.publish_many((group, 1) for group in ("x1", "x2", "y"))
-    backlogs = {"a": 2, "b": 1, "c": 3, "d": None}
-    assert listed(run, "workers", "backlog") == {name: (workers, number) for name, number in backlogs.items()}
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["billing", "X'61'", "-7\n\u202e"])
 def test_workers_obey_the_commands(place, queue, run, name):
@@ -157,14 +144,4 @@ def test_the_groups_of_a_paused_subscription_are_paused(place, queue, run):
     assert "1 group, 1 subscription" in run("stats").out
     assert [one["group_id"] for one in run("groups", "--state", "paused", "--json").json] == ["billing/1"]
     assert "itself was not paused" in run("resume", "billing/1").out
-    run("resume", "--subscription", "billing")
-
-
-def test_a_pause_outlasts_a_worker_that_leaves_no_report(place, queue, run):
-    at, about = time.time(), json.dumps({"serves": ["billing (groups 'billing/'..)"]})
-    rqfast.Database(queue).execute(f"INSERT INTO rqfast_{place.name}_workers VALUES('old',?,?,?)", at, at, about)
-    queue.publish("billing/1", 1)
-    run("pause", "--subscription", "billing")
-    rqfast.Database(queue).execute(f"DELETE FROM rqfast_{place.name}_workers")
-    assert (queue.stats().ready, queue.stats().paused) == (0, 1)
     run("resume", "--subscription", "billing")

@@ -40,7 +40,7 @@ def open_files(path: Path) -> list[str]:
 
 def check_file(path: Path, count: int) -> None:
     with closing(sqlite3.connect(path)) as db:
-        stored = db.execute("SELECT count(*) FROM messages").fetchone()[0]
+        stored = db.execute("SELECT count(*) FROM rqfast_5_messages").fetchone()[0]
         assert stored == count, f"{path.name} has {stored} of {count} messages"
         assert db.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
 
@@ -74,7 +74,7 @@ class Family:
             queue.stats()
             if self._kind == "user's connection":
                 own = sqlite3.connect(self._path)
-                own.execute("SELECT * FROM messages").fetchall()
+                own.execute("SELECT * FROM rqfast_5_messages").fetchall()
             fork = ctypes.PyDLL(None).fork if self._kind == "fork in C" else os.fork
             role = "parent" if fork() else "child"
         inherited = queue
@@ -175,7 +175,7 @@ def fork_in_threads(path: Path, options: dict[str, Any]) -> None:
             pool.submit(repeat, lambda: queue.publish_soon("b", 0).result()),
             pool.submit(repeat, lambda: rqfast.connect(path, **options).publish("c", 0)),
         ]
-        reader = pool.submit(repeat, lambda: rqfast.Database(queue).query("SELECT count(*) FROM messages"))
+        reader = pool.submit(repeat, lambda: rqfast.Database(queue).query("SELECT count(*) FROM rqfast_5_messages"))
         try:
             list(pool.map(lambda _: publish_as_child(path, queue), range(12)))
         finally:
@@ -202,7 +202,7 @@ def fork_inside_calls(path: Path) -> None:
         left = place
         sys.setprofile(fork_at_zero)
         queue.publish("parent", place)
-        [[count]] = rqfast.Database(queue).query("SELECT count(*) FROM messages WHERE group_id='parent'")
+        [[count]] = rqfast.Database(queue).query("SELECT count(*) FROM rqfast_5_messages WHERE group_id='parent'")
         sys.setprofile(None)
         assert count == place
         if left > 0:

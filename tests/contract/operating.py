@@ -126,7 +126,7 @@ ALWAYS = {"since": datetime(2000, 1, 1, tzinfo=UTC), "until": datetime(2100, 1, 
 @contextmanager
 def ending_after(q, steps):
     """Let this many steps of operating calls succeed. Each clears its list of rows at its end."""
-    counter, trigger = q.table("lane")[:-1] + '_counter"', q.table("lane")[:-1] + '_interrupt"'
+    counter, trigger = q.table("lane") + "_counter", q.table("lane") + "_interrupt"
     q.execute(f"CREATE TABLE {counter} AS SELECT {steps} AS steps")
     q.execute(
         f"CREATE TRIGGER {trigger} AFTER UPDATE OF picked ON {q.table('lane')} WHEN NEW.picked IS NULL BEGIN "

@@ -80,7 +80,7 @@ def test_it_goes_back_while_the_source_is_silent(path, settings):
 def test_it_goes_back_after_an_error(path, settings, mode):
     with opened(path, mode) as view:
         with closing(sqlite3.connect(path)) as db:
-            db.execute("CREATE UNIQUE INDEX refuses ON rqfast_orders_messages(min(seq,7000))")
+            db.execute("CREATE UNIQUE INDEX refuses ON rqfast_5_orders_messages(min(seq,7000))")
         with pytest.raises(rqfast.PublishIncomplete):
             view.publish_many(ROWS)
         assert LARGE in settings.commits

@@ -72,7 +72,7 @@ def test_a_relative_path_stays_where_it_was(tmp_path: Path) -> None:
     run(fork_elsewhere, str(here), str(there))
     assert list(there.iterdir()) == []
     with closing(sqlite3.connect(here / "queue.db")) as database:
-        found = [event for (event,) in database.execute("SELECT event FROM messages ORDER BY seq")]
+        found = [event for (event,) in database.execute("SELECT event FROM rqfast_5_messages ORDER BY seq")]
     assert found == ['"before"', '"child"', '"parent"']
 
 

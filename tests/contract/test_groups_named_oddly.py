@@ -10,7 +10,7 @@ NAMES: dict[str, str] = {
     "double quote": 'say "a"',
     "backtick": "`a`",
     "brackets": "[a]",
-    "injection": "'); DROP TABLE messages; --",
+    "injection": "'); DROP TABLE rqfast_5_messages; --",
     "comment": "a -- b /* c */",
     "question mark": "?",
     "numbered": "?1",

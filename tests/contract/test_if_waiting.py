@@ -247,12 +247,12 @@ def test_in_another_queue(q: Queue) -> None:
 def test_another_queue_with_older_tables_must_be_upgraded_first(q: Queue) -> None:
     view, other = q.open(), q.open(queue=(name := queue_name()))
     other.publish("a", 1, key="k")
-    q.execute("UPDATE rqfast_schema SET revision=10 WHERE queue=?", name)
+    q.execute("UPDATE rqfast_schema SET version=4 WHERE queue=?", name)
     view.publish("g", 0)
     lease, new = take(view), Message("b", 2, key="k", if_waiting="replace", queue=name)
     with pytest.raises(StatementError, match=r"nothing was applied.*rqfast schema upgrade"):
         view.ack(lease, publish=[new])
-    q.open(queue=name)
+    q.execute("UPDATE rqfast_schema SET version=5 WHERE queue=?", name)
     view.ack(lease, publish=[new])
     assert [(message.group_id, message.event) for message in other.find("k")] == [("a", 1), ("b", 2)]
 

@@ -133,7 +133,7 @@ def test_a_repetition_finishes_the_job(q, clock, name, steps):
     stats = view.stats()
     assert (stats.messages, stats.ready, stats.dead, view.limits()) == (CASES[name].left, stats.groups, 0, [])
     assert bool(view.history()) == (name == "purge")
-    assert q.sql(f"SELECT count(*) FROM {q.table('ended')}") == [(0,)]
+    assert q.sql(f"SELECT count(*) FROM {q.table('limits')}") == [(0,)]
     assert command(q, "verify").ok
 
 

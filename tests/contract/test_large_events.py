@@ -93,7 +93,7 @@ def test_each_way_to_publish_compresses(q, zstd):
         data = zstd.decompress(base64.b64decode(frame))
         assert (name, int(size), json.loads(data)) == ("zstd", len(data), order(number))
     assert [event for _, event in events(other, "g")] == list(map(order, range(80)))
-    assert q.sql(f"SELECT DISTINCT substr(event,1,5) FROM rqfast_{q.queue}_b_messages") == [("zstd:",)]
+    assert q.sql(f"SELECT DISTINCT substr(event,1,5) FROM rqfast_5_{q.queue}_b_messages") == [("zstd:",)]
 
 
 def test_a_publish_on_the_callers_connection_compresses(tmp_path, zstd):
@@ -101,7 +101,7 @@ def test_a_publish_on_the_callers_connection_compresses(tmp_path, zstd):
         own.execute("BEGIN IMMEDIATE")
         t.publish("g", order(0, 9000), connection=own)
         own.commit()
-        assert own.execute("SELECT substr(event,1,5) FROM messages").fetchall() == [("zstd:",)]
+        assert own.execute("SELECT substr(event,1,5) FROM rqfast_5_messages").fetchall() == [("zstd:",)]
         assert t.claim().event == order(0, 9000)
 
 

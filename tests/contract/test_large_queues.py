@@ -120,7 +120,10 @@ def test_a_worker_can_hold_more_than_10000_messages(q, clock):
     view = q.open(clock=clock)
     view.publish_many((f"g{n}", n) for n in range(10_500))
     assert len(view.claim_many("w", limit=10_500)) == 10_500
-    about = '{"name":"w","version":null,"serves":[],"handled":0,"failed":0,"mean_seconds":null}'
+    about = (
+        '{"name":"w","version":null,"subscriptions":[],"handled":0,"failed":0,"mean_seconds":null,'
+        '"overdue":[],"modules":{}}'
+    )
     q.execute(f"INSERT INTO {q.table('workers')} VALUES('w',?,?,?)", clock(), clock(), about)
     assert [worker.holds for worker in view.workers()] == [10_500]
 

@@ -26,7 +26,7 @@ from tests.support.views import Address, open_address
 def check_told(path: Path, told: dict[str, Any]) -> None:
     """Check the results of these publishes against the file."""
     with closing(sqlite3.connect(path)) as database:
-        rows = database.execute("SELECT event, seq FROM messages").fetchall()
+        rows = database.execute("SELECT event, seq FROM rqfast_5_messages").fetchall()
     seqs = dict(rows)
     assert len(seqs) == len(rows), "published twice"
     for event, said in told.items():
@@ -139,7 +139,7 @@ def test_a_claim_that_acknowledged_and_then_meets_a_lock(tmp_path: Path, colour:
 
 def seqs_of(path: Path) -> list[int]:
     with closing(sqlite3.connect(path)) as database:
-        return [seq for (seq,) in database.execute("SELECT seq FROM messages ORDER BY seq")]
+        return [seq for (seq,) in database.execute("SELECT seq FROM rqfast_5_messages ORDER BY seq")]
 
 
 def test_timeout_limits_the_wait_for_a_lock(tmp_path):

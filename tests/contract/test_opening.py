@@ -63,7 +63,7 @@ def test_the_default_queue_stands_beside_others(default_q: Queue) -> None:
     first, second = one.claim("w"), two.claim("w")
     assert first is not None and second is not None
     assert (first.event, second.event) == ("one", "two")
-    assert default_q.sql("SELECT group_id, event FROM messages") == [("g", '"one"')]
+    assert default_q.sql("SELECT group_id, event FROM rqfast_5_messages") == [("g", '"one"')]
 
 
 def test_a_queue_is_kept_when_all_transports_are_closed(q: Queue) -> None:

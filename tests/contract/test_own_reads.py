@@ -43,7 +43,7 @@ class Twins:
     """A `Database`, and a connection of sqlite3 that gets the same statements. `{t}` is a table."""
 
     def __init__(self, q, reference):
-        self.table = q.table("messages").strip('"') + "_own"
+        self.table = q.table("messages") + "_own"
         self.queue = q.open()
         is_async = isinstance(self.queue, BlockingView)
         self.database = BlockingView(rqfast.Database(self.queue.transport)) if is_async else rqfast.Database(self.queue)

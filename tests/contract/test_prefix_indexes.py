@@ -10,7 +10,7 @@ from tests.support.views import Clock
 
 
 def indexes(q):
-    rows = q.sql(f"SELECT name,sql FROM sqlite_master WHERE name GLOB 'rqfast_{q.queue}_g_prefix_*'")
+    rows = q.sql(f"SELECT name,sql FROM sqlite_master WHERE name GLOB 'rqfast_5_{q.queue}_g_prefix_*'")
     return dict(rows)
 
 

@@ -73,10 +73,9 @@ def test_workers_that_always_crash_are_forgotten(q, clock):
     view = q.open(clock=clock)
     for name, at in (("old", clock() - DAY - 1), ("new", clock() - HOUR)):
         q.execute(f"INSERT INTO {q.table('workers')} VALUES(?,?,?,'{{}}')", name, at, at)
-        q.execute(f"INSERT INTO {q.table('selections')} VALUES(?,?,'[]')", name, at)
     view.publish("g", 1)
     q.open(clock=clock)
-    assert [q.sql(f"SELECT id FROM {q.table(table)}") for table in ("workers", "selections")] == [[("new",)]] * 2
+    assert q.sql(f"SELECT id FROM {q.table('workers')}") == [("new",)]
 
 
 def test_the_lanes_of_many_short_lived_clients_go_after_a_day(q, clock):
@@ -99,15 +98,7 @@ def test_a_client_that_only_opens_deletes_nothing_by_its_own_clock(q, clock):
     assert view.publish("g", 1, dedup_id="once") == seq
 
 
-def test_the_trial_of_a_removed_message_is_forgotten_after_30_days(q, clock):
-    q.open(clock=clock).publish("g", 1)
-    for name, days in (("old", 31), ("new", 29)):
-        q.execute(f"INSERT INTO {q.table('trials')} VALUES(?,?)", name, clock() - days * DAY)
-    q.open(clock=clock)
-    assert q.sql(f"SELECT attempt FROM {q.table('trials')}") == [("new",)]
-
-
-def test_so_are_the_crashes_of_a_removed_row(q, clock):
+def test_the_crashes_of_a_removed_row_are_forgotten_after_30_days(q, clock):
     q.open(clock=clock).publish("g", 1)
     for name, days in (("old", 31), ("new", 29)):
         q.execute(f"INSERT INTO {q.table('crashed')} VALUES(?,0,1,0,?)", name, clock() - days * DAY)

@@ -42,7 +42,7 @@ def test_it_tells_the_seqs_of_duplicates_and_across_gaps(q: Queue, first: int) -
     """The seqs are kept as runs, whose distances and lengths take a byte for every seven bits."""
     view, chance = q.open(), random.Random(first)
     view.publish("other", 0)
-    q.execute("UPDATE sqlite_sequence SET seq=? WHERE name=?", first, q.table("messages").strip('"'))
+    q.execute("UPDATE sqlite_sequence SET seq=? WHERE name=?", first, q.table("messages"))
     numbers = list(range(300))
     view.publish_many(Message("g", n, dedup_id=str(n)) for n in numbers)
     for length in (1, 1, 2, 127, 128, 129, 1, 3):

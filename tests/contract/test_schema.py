@@ -1,4 +1,4 @@
-"""Tables are created once, upgraded from the legacy client's, and refused if incomplete."""
+"""Tables are created once, and refused if incomplete. A forgotten prefix= is noticed. tests/moving has takeovers."""
 
 import asyncio
 import sqlite3
@@ -12,8 +12,8 @@ from rqfast import ConfigError, SchemaError
 from rqfast.arguments.database_url import parse_database_url
 from rqfast.verify.run import verify
 from tests.support.command import rqfast_command
-from tests.support.legacy_tables import OLD_GROUP, OLD_PUBLISH, make_old, old_publish, order
-from tests.support.views import Clock, Queue, View, open_address
+from tests.support.legacy_tables import make_old, old_publish, order, take_over
+from tests.support.views import Queue, View, open_address
 
 # harel's tables since version 0.7.
 HAREL_TABLES = [
@@ -24,23 +24,6 @@ HAREL_TABLES = [
     "CREATE INDEX harel_transport_groups_by_last_claimed ON harel_transport_groups (last_claimed_at)",
     "CREATE INDEX harel_transport_messages_by_group ON harel_transport_messages (group_id, seq)",
 ]
-
-
-def test_a_database_of_the_plain_transport_is_upgraded_in_place(default_q: Queue, clock: Clock) -> None:
-    make_old(default_q)
-    for n in range(3):
-        old_publish(default_q, "a", f'{{"n": {n}}}')
-        old_publish(default_q, "b", f"{n}.00", 3)
-    view = default_q.open(clock=clock)
-    first = view.claim("w", 60, 1)
-    assert first is not None
-    assert (first.group_id, first.raw, first.priority, first.attempts) == ("b", "0.00", 3, 1)
-    view.nack(first)
-    seq = view.publish("a", "new")
-    assert seq == 7, "the seqs go on"
-    seen = order(view)
-    assert [event for group, event in seen if group == "a"] == [{"n": 0}, {"n": 1}, {"n": 2}, "new"]
-    assert [event for group, event in seen if group == "b"] == [0, 1, 2]
 
 
 def test_a_database_has_one_identity(default_q: Queue) -> None:
@@ -68,70 +51,6 @@ def test_a_database_has_one_identity(default_q: Queue) -> None:
     assert default_q.sql(read) == second, "it stays the same"
 
 
-def test_what_old_workers_hold_stays_held(default_q: Queue, clock: Clock) -> None:
-    make_old(default_q)
-    for group in ("held", "retrying", "lapsed", "free"):
-        for n in range(2):
-            old_publish(default_q, group, str(n))
-    lock = "UPDATE messages SET locked_by=?, lock_expiry=? WHERE group_id=? AND event='0'"
-    default_q.execute(lock, "old:0123", clock() + 100, "held")
-    default_q.execute(lock, "__parked__", clock() + 200, "retrying")
-    default_q.execute(lock, "old:4567", clock() - 100, "lapsed")
-    view = default_q.open(clock=clock)
-    leases = view.claim_many("w", 1000, 10)
-    assert sorted((lease.group_id, lease.event) for lease in leases) == [("free", 0), ("lapsed", 0)]
-    clock.advance(101)
-    leases = view.claim_many("w", 1000, 10)
-    assert [(lease.group_id, lease.event) for lease in leases] == [("held", 0)]
-    clock.advance(100)
-    leases = view.claim_many("w", 1000, 10)
-    assert [(lease.group_id, lease.event) for lease in leases] == [("retrying", 0)]
-
-
-def test_old_groups_keep_their_turns(default_q: Queue, clock: Clock) -> None:
-    make_old(default_q)
-    served = {"a": 30.0, "b": 10.0, "c": 20.0}
-    for group, at in served.items():
-        old_publish(default_q, group, "1")
-        default_q.execute('UPDATE "groups" SET last_claimed_at=? WHERE group_id=?', at, group)
-    view = default_q.open(clock=clock)
-    assert [group for group, _ in order(view)] == ["b", "c", "a"]
-
-
-def test_messages_of_groups_without_a_row_are_found(default_q: Queue) -> None:
-    make_old(default_q)
-    default_q.execute(OLD_PUBLISH, "orphan", "1")
-    default_q.execute(OLD_GROUP, "empty", 0)
-    view = default_q.open()
-    assert order(view) == [("orphan", 1)]
-
-
-@pytest.mark.slow
-def test_an_old_database_is_upgraded_once(default_q: Queue) -> None:
-    """Eight open it at once, then one. Nothing is lost or repeated."""
-    make_old(default_q)
-    for n in range(20):
-        old_publish(default_q, f"g{n % 4}", str(n))
-
-    def open_one(_: int) -> View:
-        return open_address(default_q.address)
-
-    with ThreadPoolExecutor(8) as pool:
-        views = list(pool.map(open_one, range(8)))
-    try:
-        views.append(open_one(8))
-        seen: dict[str, list[int]] = {}
-        for n in range(20):
-            lease = views[n % 9].claim("w", 600)
-            assert lease is not None
-            seen.setdefault(lease.group_id, []).append(lease.event)
-            views[n % 9].ack(lease)
-        assert seen == {f"g{k}": list(range(k, 20, 4)) for k in range(4)}
-    finally:
-        for view in views:
-            view.close()
-
-
 def test_a_queue_that_is_not_there_is_made_once(q: Queue) -> None:
     def open_one(_: int) -> View:
         return open_address(q.address)
@@ -153,7 +72,7 @@ def test_a_table_that_is_missing_is_a_schema_error(q: Queue, table: str) -> None
     q.execute(f"DROP TABLE {q.table(table)}")
     with pytest.raises(SchemaError) as caught:
         q.open()
-    assert q.table(table).strip('"') in str(caught.value)
+    assert q.table(table) in str(caught.value)
     assert "backup" in str(caught.value)
 
 
@@ -166,11 +85,11 @@ def test_an_index_that_is_missing_is_a_schema_error(q: Queue, index: str) -> Non
         q.open()
 
 
-@pytest.mark.parametrize("view", ["any", "high", "served", "stamped"])
+@pytest.mark.parametrize("view", ["any", "high", "served"])
 def test_a_view_that_is_missing_is_a_schema_error(q: Queue, view: str) -> None:
     q.open().close()
     q.execute(f"DROP VIEW {q.table(view)}")
-    with pytest.raises(SchemaError, match=q.table(view).strip('"')):
+    with pytest.raises(SchemaError, match=q.table(view)):
         q.open()
 
 
@@ -200,6 +119,7 @@ def test_prefix_opens_the_queue_in_the_tables_of_harel(default_q: Queue) -> None
         default_q.execute(statement)
     for n in range(3):
         default_q.execute("INSERT INTO harel_transport_messages(group_id,event) VALUES('g',?)", str(n))
+    take_over(default_q, "prefix:harel")
     view = default_q.open(prefix="harel")
     assert view.publish("g", 3) == 4
     assert order(view) == [("g", n) for n in range(4)]
@@ -223,6 +143,7 @@ def test_the_default_queue_is_not_made_beside_the_tables_of_harel(default_q: Que
     default_q.open(queue="orders").publish("g", 1)
     with pytest.raises(SchemaError, match='pass prefix="harel"'):
         default_q.open()
+    take_over(default_q, "prefix:harel")
     assert order(default_q.open(prefix="harel")) == [("old", 7)]
 
 
@@ -238,6 +159,7 @@ def test_empty_tables_of_harel_only_cause_a_warning(default_q: Queue, caplog: py
 def test_a_missing_default_queue_names_all_others_next_to_the_tables_of_harel(default_q):
     for statement in HAREL_TABLES:
         default_q.execute(statement)
+    take_over(default_q, "prefix:harel")
     default_q.open(prefix="harel")
     default_q.open(queue="shop")
     with pytest.raises(SchemaError, match="queues that are: ") as raised:
@@ -272,6 +194,7 @@ def test_each_start_warns_while_messages_wait_in_the_tables_of_harel(default_q, 
     default_q.execute("INSERT INTO harel_transport_groups(group_id) VALUES('old')")
     assert list(map(warnings, starts)) == [1, 1, 1, 1]
     assert 'pass prefix="harel" (--queue prefix:harel' in caplog.text
+    take_over(default_q, "prefix:harel")
     assert warnings(lambda: default_q.open(prefix="harel")) == warnings(verifying) == 0
     assert warnings(default_q.open) == warnings(lambda: verifying("")) == 1
     assert order(default_q.open(prefix="harel")) == [("old", 7)]
@@ -294,7 +217,7 @@ def test_commands_find_the_queue_of_harel_once_a_program_has_opened_it(tmp_path)
         db.executescript(";".join(HAREL_TABLES))
     for command in ("stats", "verify"):
         ran = rqfast_command(tmp_path, command, "--url", "q.db", "--queue", "prefix:harel")
-        assert 'until a program connects with prefix="harel"' in ran.stderr
+        assert "`rqfast schema upgrade --queue prefix:harel`" in ran.stderr
     with rqfast.connect(tmp_path / "q.db", prefix="harel") as queue:
         queue.publish("g", 1)
     ran = rqfast_command(tmp_path, "stats", "--url", "q.db")

@@ -11,7 +11,7 @@ def test_opening_removes_what_was_noted_of_a_nearly_empty_queue(q: Queue, rows: 
     for n in range(rows):
         view.publish(f"g{n}", n)
     view.claim_many("w", 600, rows)
-    table = f"rqfast_{q.options['queue']}_messages"
+    table = f"rqfast_5_{q.options['queue']}_messages"
     q.execute(f'ANALYZE "{table}"')
     assert q.sql("SELECT count(*) FROM sqlite_stat1 WHERE tbl=?", table)[0][0] > 0
     other = q.open()

@@ -72,12 +72,14 @@ class Told:
     def check(self, path: Path) -> None:
         """Accepted messages were stored once, refused ones never."""
         with closing(sqlite3.connect(path)) as database:
-            rows = database.execute("SELECT event, seq FROM messages WHERE group_id IN ('p','many','own')").fetchall()
+            rows = database.execute(
+                "SELECT event, seq FROM rqfast_5_messages WHERE group_id IN ('p','many','own')"
+            ).fetchall()
             marks = database.execute("SELECT count(*) FROM own").fetchone()[0]
         assert {event[1:-1]: seq for event, seq in rows} == self.seqs
         assert len(rows) == len(self.seqs), "published twice"
         with closing(sqlite3.connect(path)) as database:
-            with_own = database.execute("SELECT count(*) FROM messages WHERE group_id='own'").fetchone()[0]
+            with_own = database.execute("SELECT count(*) FROM rqfast_5_messages WHERE group_id='own'").fetchone()[0]
         assert marks == with_own, "the caller's own statement without its message"
         report = asyncio.run(verify(parse_database_url(str(path))))
         assert report.findings == [] and report.status == OK

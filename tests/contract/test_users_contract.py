@@ -198,7 +198,7 @@ def test_a_late_ack_by_a_former_owner_changes_nothing(
 
 
 def test_publishers_alternating_in_one_group_are_worked_in_order_of_commit(q: Queue) -> None:
-    """Tests only rqfast publishers. Legacy clients come with the next issue."""
+    """Tests only rqfast publishers. tests/moving has those of harel."""
     one, two = q.open(), q.open()
     for n in range(20):
         (one, two)[n % 2].publish("g", n)

@@ -9,15 +9,14 @@ import pytest
 
 from rqfast import Message
 from rqfast.arguments.database_url import parse_database_url
-from rqfast.sql.objects import LEGACY_TRIGGERS as TRIGGERS
-from rqfast.sql.objects import required
+from rqfast.sql.objects import REQUIRED
 from rqfast.verify.report import DISAGREE, OK, Report
 from rqfast.verify.run import verify
 from tests.fault.load import Load
 from tests.support.backends import BOTH, queue_of
 from tests.support.views import Clock, Queue, View, queue_name
 
-TABLES, INDEXES, VIEWS = ([one.name for one in required() if one.kind == kind] for kind in ("table", "index", "view"))
+TABLES, INDEXES, VIEWS = ([one.name for one in REQUIRED if one.kind == kind] for kind in ("table", "index", "view"))
 # Sync or async makes no difference here.
 ONCE = [param for param in BOTH if param.values[0][1] == "sync"]
 
@@ -116,10 +115,10 @@ DERIVED = {
     "group_waits": ("UPDATE {groups} SET ready_at=7e15, waits_for='g' WHERE group_id='g09'", "g09"),
     "group_priority": ("UPDATE {groups} SET priority=-1 WHERE group_id='g04'", "g04"),
     "group_turn": ("UPDATE {groups} SET turn=5000 WHERE group_id='g03'", "g03"),
-    "state_busy": ("UPDATE {state} SET busy=1", "state"),
+    "state_removing": ("UPDATE {state} SET removing=1", "state"),
     "state_timer": (
         "INSERT INTO {schedules}(name,next_at,group_id,event,rule) "
-        "VALUES('s',1,'a','1','[7000000,null,\"none\",null]')",
+        "VALUES('s',1,'a','1',json_object('when',7000000,'tz',NULL,'catch_up','none'))",
         "state",
     ),
     "steps_left": ("INSERT INTO {steps}(seq,name,done_at) VALUES(999,'charge',1)", "999"),
@@ -133,7 +132,7 @@ def real(q: Queue, text: str) -> str:
     names = {
         name: q.table(name) for name in ("groups", "messages", "state", "lane", "dead", "dedup", "schedules", "steps")
     }
-    return text.replace("{messages!r}", "'" + names["messages"].strip('"') + "'").format(**names)
+    return text.replace("{messages!r}", "'" + names["messages"] + "'").format(**names)
 
 
 @pytest.mark.slow
@@ -148,7 +147,7 @@ def test_what_is_derived_is_mended(q: Queue, clock: Clock, damage: str) -> None:
     [found] = report.findings
     assert (found.check, found.subject, found.mendable) == (damage.split()[0], subject, True)
     assert found.queue == q.queue and (
-        subject in found.text or found.check in ("state_busy", "state_timer", "sequence")
+        subject in found.text or found.check in ("state_removing", "state_timer", "sequence")
     )
     repaired = look(q, repair=True)
     sound(repaired)
@@ -218,9 +217,9 @@ def test_an_index_or_view_that_is_missing_is_made_anew(q: Queue, clock: Clock, n
     q.execute(real(q, "DELETE FROM {groups} WHERE group_id='g05'"))
     report = look(q)
     assert report.status == DISAGREE
-    assert (report.findings[0].check, report.findings[0].subject) == ("objects", q.table(name).strip('"'))
+    assert (report.findings[0].check, report.findings[0].subject) == ("objects", q.table(name))
     if name in ("m_head", "m_lock"):
-        assert any(q.table(name).strip('"') in untold for untold in report.untold)
+        assert any(q.table(name) in untold for untold in report.untold)
     sound(look(q, repair=True))
     drain(view, clock)
     sound(look(q))
@@ -236,26 +235,6 @@ def test_an_index_that_is_another_is_made_anew(q: Queue, clock: Clock) -> None:
     drain(view, clock)
 
 
-@pytest.mark.parametrize("trigger", TRIGGERS)
-def test_triggers_stand_all_or_none(default_q: Queue, clock: Clock, trigger: str) -> None:
-    q = default_q
-    view = fill(q, clock)
-    there = "SELECT count(*) FROM sqlite_master WHERE type='trigger' AND name GLOB 'rqfast_old_*'"
-    if q.sql(there) == [(0,)]:
-        assert q.engine in ("embedded", "hub on file"), "a fresh file has no old workers"
-        return
-    q.execute(f"DROP TRIGGER {q.table(trigger)}")
-    [found] = look(q).findings
-    assert found.subject == q.table(trigger).strip('"') and found.text.startswith("trigger ")
-    sound(look(q, repair=True))
-    assert q.sql(there) == [(len(TRIGGERS),)]
-    for name in TRIGGERS:
-        q.execute(f"DROP TRIGGER {q.table(name)}")
-    sound(look(q, repair=True))
-    assert q.sql(there) == [(0,)], "`rqfast schema finish` was run"
-    drain(view, clock)
-
-
 @pytest.mark.parametrize("table", TABLES)
 def test_a_table_that_is_missing_is_named(q: Queue, clock: Clock, table: str) -> None:
     fill(q, clock)
@@ -263,10 +242,10 @@ def test_a_table_that_is_missing_is_named(q: Queue, clock: Clock, table: str) ->
     for repair in (False, True):
         report = look(q, repair=repair)
         assert report.status == DISAGREE
-        assert q.table(table).strip('"') in [found.subject for found in report.findings if found.check == "tables"]
+        assert q.table(table) in [found.subject for found in report.findings if found.check == "tables"]
 
 
-def test_a_column_that_is_missing_is_named(q: Queue, clock: Clock) -> None:
+def test_a_table_that_lacks_a_column_is_named(q: Queue, clock: Clock) -> None:
     fill(q, clock)
     # SQLite keeps a column as long as a trigger or a view uses it. The triggers of a view go with it.
     uses = "SELECT name FROM sqlite_master WHERE type<>'table' AND instr(sql,'headers') AND instr(sql,?1)"
@@ -278,7 +257,7 @@ def test_a_column_that_is_missing_is_named(q: Queue, clock: Clock) -> None:
     for _, _, text in reversed(objects):
         q.execute(text)
     report = look(q)
-    assert [(found.check, found.subject) for found in report.findings] == [("tables", "headers")]
+    assert [(found.check, found.subject) for found in report.findings] == [("tables", q.table("messages"))]
 
 
 @pytest.mark.slow

@@ -44,7 +44,9 @@ def test_busy_processes_do_not_keep_others_out(tmp_path: Path) -> None:
         with closing(sqlite3.connect(path)) as database:
 
             def published() -> dict[str, int]:
-                return dict(database.execute("SELECT group_id, count(*) FROM messages GROUP BY group_id").fetchall())
+                return dict(
+                    database.execute("SELECT group_id, count(*) FROM rqfast_5_messages GROUP BY group_id").fetchall()
+                )
 
             wait_until("a message of each process", lambda: len(published()) == PROCESSES, timeout=60)
             before = published()

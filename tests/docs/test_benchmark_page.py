@@ -263,14 +263,14 @@ def test_the_readme_names_each_call_that_is_no_faster_in_some_comparison(tmp_pat
         return row("one call at a time", what, PURE, [rate - 1, rate + 1], [99, 101], place)
 
     results = run_of(
-        lone("`publish`, during a move", 130, "1 node"),
-        lone("`claim` and `ack`, during a move", 101, "1 node"),
-        lone("`publish`, during a move", 88, "3 nodes"),
-        lone("`nack`, during a move", 71, "3 nodes"),
-        lone("`nack`, after `schema finish`", 87, "3 nodes"),
+        lone("`publish`", 130, "1 node"),
+        lone("`claim` and `ack`", 101, "1 node"),
+        lone("`publish`", 88, "3 nodes"),
+        lone("`nack`", 71, "3 nodes"),
+        lone("`nack`, 64 tasks", 87, "3 nodes"),
     )
     _, readme = written(results, tmp_path)
-    worst = "At worst it is 0.71 times as fast (`nack`, during a move)"
+    worst = "At worst it is 0.71 times as fast (`nack`)"
     assert f"calls:\n\n- 1 node: `claim` and `ack`.\n- 3 nodes: `publish`; `nack`. {worst}.\n" in readme
 
 

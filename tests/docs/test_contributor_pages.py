@@ -44,4 +44,4 @@ def test_each_package_has_its_test_folders() -> None:
 def test_the_sql_example_is_sent_as_shown() -> None:
     written, sent = re.findall(r"```sql\n(.*?)\n```", read("docs/internals/sql.md"), re.DOTALL)
     (text,) = SqlFiles(read_files() | {"example.sql": written}).templates("example.sql").values()
-    assert text.format(state='"rqfast_state"') == sent
+    assert text.format(state="rqfast_5_state") == sent

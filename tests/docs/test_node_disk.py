@@ -17,7 +17,7 @@ from tests.support.large_events import incompressible
 pytest.importorskip("typer")
 
 # The queue stores the rowids of groups, and orders by them.
-ROWIDS = "SELECT rowid,group_id FROM groups WHERE group_id<>'other' ORDER BY 1"
+ROWIDS = "SELECT rowid,group_id FROM rqfast_5_groups WHERE group_id<>'other' ORDER BY 1"
 
 
 @pytest.mark.cluster("three nodes")

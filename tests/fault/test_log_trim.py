@@ -169,7 +169,7 @@ def test_a_huge_log_is_cut_only_if_it_still_grows(single, node):
     with connect(node.url, trim_log=False) as queue:
         send(queue, 320)
     # A backup of a node with a larger log has such a row.
-    single.execute("INSERT INTO rqfast_lane(lane,n,at,base) SELECT 'trim-log',0,t,2e9 FROM rqfast_state")
+    single.execute("INSERT INTO rqfast_5_lane(lane,n,at,base) SELECT 'trim-log',0,t,2e9 FROM rqfast_5_state")
     for _ in range(2):
         with connect(node.url) as queue:
             send(queue, 10)

@@ -13,7 +13,7 @@ from tests.fault.calls import GROUP, rows, take
 from tests.support.proxy import contains, is_write
 from tests.support.views import run_async
 
-is_short_claim, is_full_claim = contains('_claiming\\" VALUES'), contains('_leasing\\" VALUES')
+is_short_claim, is_full_claim = contains("_claiming VALUES"), contains("_leasing VALUES")
 
 
 def refusals(q):
@@ -103,14 +103,3 @@ def test_a_refused_call_next_to_another_one_in_flight(any_q, refused):
 
     assert run_async(script(), "two calls") == rows(any_q)
     assert all(len(json.loads(one.body)) == 1 for one in proxy.seen(contains("_nacking", "stranger")))
-
-
-def test_calls_continue_on_tables_of_revision_9_and_the_next_client_upgrades_them(any_q):
-    view = any_q.open()
-    view.publish_many([(GROUP, 1), (GROUP, 2)])
-    for name in ("claiming", "finishing", "continuing", "nacking", "extending", "granted"):
-        any_q.execute(f"DROP VIEW {any_q.table(name)}")
-    any_q.execute("UPDATE rqfast_schema SET revision=9 WHERE queue=?", any_q.queue)
-    view.ack(take(view))
-    assert take(any_q.open()).event == 2
-    assert b"error" not in any_q.proxy.seen(is_short_claim)[-1].reply

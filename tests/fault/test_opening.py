@@ -76,7 +76,7 @@ def test_a_version_that_is_not_known_raises_at_once(q: FaultyQueue) -> None:
 def test_a_foreign_table_in_the_way_raises_at_once_and_nothing_stays(q: FaultyQueue) -> None:
     q.execute(f"CREATE TABLE {q.table('state')}(something_else TEXT)")
     raises_at_once(rqfast.RqfastError, q.open)
-    prefix = f"rqfast_{q.queue}_"
+    prefix = f"rqfast_5_{q.queue}_"
     found = q.sql("SELECT name FROM sqlite_master WHERE substr(name,1,?)=?", len(prefix), prefix)
     assert found == [(f"{prefix}state",)]
 
@@ -124,7 +124,7 @@ def contents(q: FaultyQueue) -> dict[str, list[tuple[Any, ...]]]:
     return {
         table: q.sql(f"SELECT {what} FROM {q.table(table)}")
         for table, what in columns.items()
-        if q.table(table).strip('"') in there
+        if q.table(table) in there
     }
 
 

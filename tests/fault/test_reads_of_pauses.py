@@ -21,6 +21,3 @@ def test_a_past_pause_costs_no_request(one, one_node):
         assert call(command, "--subscription", one.queue, "--url", one_node.url, "--queue", one.queue).ok
     view = one.open()
     assert requests(view) == 2
-    one.execute("DROP TABLE rqfast_paused")  # As the restore of an older backup does.
-    assert view.stats().ready == 1
-    assert requests(view) == requests(one.open()) == 2

@@ -28,7 +28,7 @@ def address(*nodes: Node) -> str:
 
 def events(cluster: Cluster, queue: str) -> list[str]:
     """The messages of a queue, by seq."""
-    return [row[0] for row in cluster.query(f"SELECT event FROM rqfast_{queue}_messages ORDER BY seq")]
+    return [row[0] for row in cluster.query(f"SELECT event FROM rqfast_5_{queue}_messages ORDER BY seq")]
 
 
 def restart_empty(node: Node) -> None:
@@ -85,7 +85,7 @@ def test_without_a_majority_nothing_is_created(real: Cluster, stray: Node) -> No
         rqfast.connect(address(stray, real.nodes[0]), queue=queue, connect_retries=2)
     assert stray.url in str(caught.value) and real.nodes[0].url in str(caught.value)
     assert tables(stray) == before
-    assert real.query("SELECT name FROM sqlite_master WHERE name=?", f"rqfast_{queue}_messages") == []
+    assert real.query("SELECT name FROM sqlite_master WHERE name=?", f"rqfast_5_{queue}_messages") == []
 
 
 def test_addresses_that_do_not_answer_do_not_count(real: Cluster, stray: Node) -> None:
@@ -173,7 +173,7 @@ FROM_RQLITE = [("X-Rqlite-Version", "v8.43.4"), ("Content-Type", "application/js
 def test_a_refusal_by_a_stray_node_behind_a_load_balancer_doubles_nothing(real: Cluster, balancer: Proxy) -> None:
     """The first copy of a publish arrives late. The second one reaches the stray node."""
     queue = queue_name()
-    refusal = f'{{"results":[{{"error":"NOT NULL constraint failed: rqfast_{queue}_lane.n"}}]}}'.encode()
+    refusal = f'{{"results":[{{"error":"NOT NULL constraint failed: rqfast_5_{queue}_lane.n"}}]}}'.encode()
     with rqfast.connect(balancer.url, queue=queue, discover=False, timeout=20) as transport:
         transport.publish("g", 0)
         late = balancer.hold_request(contains("late"))
@@ -187,7 +187,7 @@ def test_a_refusal_by_a_stray_node_behind_a_load_balancer_doubles_nothing(real: 
 def test_errors_of_a_stray_node_behind_a_load_balancer_are_not_raised(real: Cluster, balancer: Proxy) -> None:
     queue = queue_name()
     texts = (
-        f"no such table: rqfast_{queue}_lane",
+        f"no such table: rqfast_5_{queue}_lane",
         "no such table: rqfast_database",
         "NOT NULL constraint failed: rqfast_database.id",
     )

@@ -47,7 +47,7 @@ def tunnel(cluster: Cluster, other: Proxy, node: Node | None = None) -> Iterator
 
 
 def events(cluster: Cluster, queue: str) -> list[str]:
-    return [row[0] for row in cluster.query(f"SELECT event FROM rqfast_{queue}_messages ORDER BY seq")]
+    return [row[0] for row in cluster.query(f"SELECT event FROM rqfast_5_{queue}_messages ORDER BY seq")]
 
 
 def command(url: str, *arguments: str, check: bool = True) -> str:

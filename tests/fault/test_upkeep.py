@@ -100,7 +100,7 @@ def test_notes_of_a_nearly_empty_queue_then_load(
 
     def has_notes() -> bool:
         [[there]] = q.sql("SELECT count(*) FROM sqlite_master WHERE name='sqlite_stat1'")
-        return bool(there and q.sql("SELECT 1 FROM sqlite_stat1 WHERE tbl=?", q.table("messages").strip('"')))
+        return bool(there and q.sql("SELECT 1 FROM sqlite_stat1 WHERE tbl=?", q.table("messages")))
 
     wait_until("notes of the queue's tables", noted, every=0.2)
     # The statistics must stay outdated while the queue grows, and stay away after they were dropped.

@@ -12,7 +12,7 @@ import pytest
 
 import rqfast
 from rqfast.arguments.database_url import parse_database_url
-from rqfast.sql.objects import required
+from rqfast.sql.objects import REQUIRED
 from rqfast.verify.report import DISAGREE, OK, UNKNOWN, Report
 from rqfast.verify.run import verify
 from tests.moving.stored.write import fill
@@ -54,7 +54,7 @@ def test_nodes_that_hold_the_same(cluster: Cluster) -> None:
     assert (report.status, report.findings, report.untold) == (OK, [], [])
     assert report.queues == ["", "orders"]
     assert [len(set(table.sums.values())) for table in report.tables] == [1] * len(report.tables)
-    [messages] = [table for table in report.tables if table.table == "messages"]
+    [messages] = [table for table in report.tables if table.table == "rqfast_5_messages"]
     assert set(messages.rows.values()) == {2495} and len(messages.rows) == 3
     again = look(cluster)
     assert [table.sums for table in again.tables] == [table.sums for table in report.tables]
@@ -65,26 +65,27 @@ def test_the_first_row_that_differs_is_named(cluster: Cluster) -> None:
     others = ", ".join(node.node_id for node in cluster.nodes if node is not one)
     write_into(
         one,
-        "DELETE FROM messages WHERE seq IN (1777,1900)",
-        "UPDATE rqfast_orders_groups SET turn=turn+1,ready_at=1 WHERE group_id='g3'",
-        "INSERT INTO rqfast_orders_dedup(id,seq,until) VALUES('x',1,1)",
-        "DROP INDEX rqfast_m_lock",
+        "DELETE FROM rqfast_5_messages WHERE seq IN (1777,1900)",
+        "UPDATE rqfast_5_orders_groups SET turn=turn+1,ready_at=1 WHERE group_id='g3'",
+        "INSERT INTO rqfast_5_orders_dedup(id,seq,until) VALUES('x',1,1)",
+        "DROP INDEX rqfast_5_m_lock",
     )
-    write_into(two, "DROP TABLE rqfast_orders_dead")
+    write_into(two, "DROP TABLE rqfast_5_orders_dead")
     report = look(cluster)
     assert report.status == DISAGREE
     found = differences(report)
-    assert found["messages"] == f"seq 1777: missing on node {one.node_id}, exists on nodes {others}"
-    assert found["rqfast_orders_groups"].startswith("group_id 'g3': ready_at, turn differs between ")
-    assert f"node {one.node_id}" in found["rqfast_orders_groups"]
-    assert found["rqfast_orders_dedup"].startswith("id 'x': missing on nodes ")
+    assert found["rqfast_5_messages"] == f"seq 1777: missing on node {one.node_id}, exists on nodes {others}"
+    assert found["rqfast_5_orders_groups"].startswith("group_id 'g3': ready_at, turn differs between ")
+    assert f"node {one.node_id}" in found["rqfast_5_orders_groups"]
+    assert found["rqfast_5_orders_dedup"].startswith("id 'x': missing on nodes ")
     assert (
-        "rqfast_m_lock" in found["indexes, views, triggers"]
-        or "rqfast_orders_dead" in found["indexes, views, triggers"]
+        "rqfast_5_m_lock" in found["indexes, views, triggers"]
+        or "rqfast_5_orders_dead" in found["indexes, views, triggers"]
     )
-    assert f"node {two.node_id}: no such table" in found["rqfast_orders_dead"]
+    assert f"node {two.node_id}: no such table" in found["rqfast_5_orders_dead"]
     assert found.keys() == {
-        "messages", "rqfast_orders_groups", "rqfast_orders_dedup", "rqfast_orders_dead", "indexes, views, triggers"
+        "rqfast_5_messages", "rqfast_5_orders_groups", "rqfast_5_orders_dedup", "rqfast_5_orders_dead",
+        "indexes, views, triggers",
     }  # fmt: skip
 
 
@@ -96,7 +97,7 @@ def test_a_node_that_is_away_is_named(cluster: Cluster) -> None:
     [untold] = report.untold
     assert untold.startswith(f"node {gone.node_id}: ") and ": down (" in untold
     assert differences(report) == {} and all(len(table.rows) == 2 for table in report.tables)
-    write_into(cluster.followers()[1], "DELETE FROM messages WHERE seq=9")
+    write_into(cluster.followers()[1], "DELETE FROM rqfast_5_messages WHERE seq=9")
     assert look(cluster).status == DISAGREE, "what is known to be wrong outweighs what is not known"
 
 
@@ -171,20 +172,15 @@ def test_a_difference_in_any_table_or_trigger_is_found(cluster: Cluster) -> None
     with rqfast.connect(cluster.url, queue="all") as transport:
         fill(transport)
         transport.publish_many([("imported", 1)], resume="import")
-    cluster.execute("INSERT INTO rqfast_all_workers VALUES('w',1,1,'{}')")
-    cluster.execute("INSERT INTO rqfast_all_selections VALUES('w',1,'[]')")
-    cluster.execute("INSERT INTO rqfast_all_tracebacks SELECT seq,'Traceback' FROM rqfast_all_dead")
-    cluster.execute("INSERT OR IGNORE INTO rqfast_all_day_offset VALUES(1,0)")
-    cluster.execute("INSERT INTO rqfast_all_trials VALUES('attempt 2 of /1',1)")
-    cluster.execute("INSERT INTO rqfast_all_crashed VALUES('jobs/1',0,1,0,1)")
-    cluster.execute("INSERT INTO rqfast_all_replayed VALUES(1,9e9,9e9,NULL)")
-    cluster.execute("INSERT INTO rqfast_all_reports VALUES('digest',1,9e9,'[]','[]')")
-    cluster.execute("INSERT INTO rqfast_all_ended VALUES('removed/')")
-    cluster.execute("INSERT INTO rqfast_all_followers VALUES(999,'run','~w:1+2',1,0,'[1000]')")
+    cluster.execute("INSERT INTO rqfast_5_all_workers VALUES('w',1,1,'{}')")
+    cluster.execute("INSERT INTO rqfast_5_all_crashed VALUES('jobs/1',0,1,0,1)")
+    cluster.execute("INSERT INTO rqfast_5_all_replayed VALUES(1,9e9,9e9,NULL)")
+    cluster.execute("INSERT INTO rqfast_5_all_reports VALUES('digest',1,9e9,'[]')")
+    cluster.execute("INSERT INTO rqfast_5_all_followers VALUES(999,'run','~w:1+2',1,0,'[1000]')")
     cluster.wait_applied()
     assert look(cluster).status == OK
     follower = cluster.followers()[0]
-    write_into(follower, "DROP TRIGGER rqfast_all_history_add")
-    tables = [f"rqfast_all_{one.name}" for one in required() if one.kind == "table"]
+    write_into(follower, "DROP TRIGGER rqfast_5_all_history_add")
+    tables = [f"rqfast_5_all_{one.name}" for one in REQUIRED if one.kind == "table"]
     write_into(follower, *(f"DELETE FROM {table}" for table in tables))
     assert differences(look(cluster)).keys() == {*tables, "indexes, views, triggers"}

@@ -11,7 +11,6 @@ from rqfast.sql import Statements
 
 from .oracle import PUT_BACK
 from .plans import (
-    AHEAD,
     ANSWERED,
     BEHIND,
     CANCEL,
@@ -26,7 +25,6 @@ from .plans import (
     MIN_PRIORITIES,
     OPERATIONS,
     PAUSES,
-    PLAIN_SETTLEMENTS,
     PRIORITIES,
     RARE_EXTRAS,
     RARE_SETTLEMENTS,
@@ -76,9 +74,9 @@ class Habits:
         self.some = choose.choice((0.0, 0.0, 0.4))
         self.races = 0.0
         self.saving = 0.0
-        # The share of steps by legacy clients, and how far their clocks are ahead.
+        # The share of steps by publishers of harel.
         self.plain = 0.0
-        self.ahead = choose.choice((AHEAD, AHEAD[:1]))
+        choose.randrange(2)  # The seeds that tests name depend on this throw.
         # Timers have their own dice, so that other histories stay the same.
         self.dice = random.Random(-2 - seed)
         self.timing = self.dice.choice((0.0, 0.0, 0.5))
@@ -124,8 +122,8 @@ def step(world: World, habits: Habits) -> None:
     """Do one step, and check everything that must hold after it."""
     choose = habits.choose
     world.wait(choose.choice(habits.pauses))
-    if habits.plain and choose.random() < habits.plain:
-        _plain(world, habits)
+    if habits.plain and choose.random() < habits.plain and len(world.oracle.messages) < habits.crowd + 10:
+        world.plain.publish(choose.choice(habits.groups), choose.choice(PRIORITIES))
     elif choose.random() >= habits.meddling:
         _request(world, habits)
     else:
@@ -161,21 +159,6 @@ def _time(world: World, habits: Habits) -> None:
         world.race({"A": plans[:1], "B": plans[1:]})
     else:
         world.request(dice.choice("AB"), plans, fate=dice.choice(habits.fates))
-
-
-def _plain(world: World, habits: Habits) -> None:
-    """Do what legacy publishers and workers do."""
-    choose, plain = habits.choose, world.plain
-    kind = choose.random()
-    if kind < 0.3 and len(world.oracle.messages) < habits.crowd + 10:
-        plain.publish(choose.choice(habits.groups), choose.choice(PRIORITIES))
-    elif kind < 0.65:
-        plain.claim(
-            choose.choice(habits.visibilities), choose.choice(habits.ahead), choose.choice(habits.min_priorities)
-        )
-    else:
-        how, argument = choose.choice(PLAIN_SETTLEMENTS)
-        plain.settle(choose.choice(WHICH[:6]), how, argument, keep=choose.random() < 0.3)
 
 
 def _request(world: World, habits: Habits) -> None:
@@ -268,7 +251,7 @@ def _take(habits: Habits) -> Take:
 
 
 MIXED = {
-    "stored": 0.8, "calls": (1, 1, 1, 1, 3), "plain": 0.15, "runs": 0.1, "dedup": 0.05, "min_priorities": (0,),
+    "stored": 0.8, "calls": (1, 1, 1, 1, 3), "plain": 0.05, "runs": 0.1, "dedup": 0.05, "min_priorities": (0,),
     "extras": EXTRAS[:1] * 20 + EXTRAS, "settlements": SETTLEMENTS[:1] * 20 + SETTLEMENTS, "ties": 0.5, "some": 0.4,
     "fates": FATES, "pauses": (0.0, 0.0, 0.0, 0.25, 3.0),
 }  # fmt: skip

@@ -21,7 +21,15 @@ import rqfast
 
 NOW = 5000.0
 NEXT = [("next", n) for n in range(4)]
-TABLES = ("messages", "groups", "rqfast_dedup", "rqfast_dead", "rqfast_state", "sqlite_sequence", "own")
+TABLES = (
+    "rqfast_5_messages",
+    "rqfast_5_groups",
+    "rqfast_5_dedup",
+    "rqfast_5_dead",
+    "rqfast_5_state",
+    "sqlite_sequence",
+    "own",
+)
 
 
 class Mortal(sqlite3.Connection):

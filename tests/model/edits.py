@@ -1,11 +1,11 @@
 """Break a statement on purpose."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 
 from rqfast.sql import Statements
+
+from .plain import harel_objects
 
 
 @dataclass(frozen=True)
@@ -18,7 +18,7 @@ class Edit:
 
     def apply(self, statements: Statements) -> None:
         """Apply the mistake."""
-        places = (statements.queue, statements.operate, statements.schema, statements.compat)
+        places = (statements.queue, statements.operate, statements.schema, harel_objects(statements))
         where = next(place for place in places if self.statement in place)
         before = where[self.statement]
         pattern = re.compile(re.escape(self.old)) if isinstance(self.old, str) else self.old

@@ -25,7 +25,7 @@ from rqfast.backends.rqlite.http import post
 from rqfast.backends.rqlite.http.replies import HttpReply
 from rqfast.hub.connection import ClientConnection
 from rqfast.hub.server import Hub
-from rqfast.sql import Statements, migrations
+from rqfast.sql import Statements, registry
 from rqfast.transport.aio import AsyncTransport
 
 FAULTS = "no leader", "lost", "late", "applied twice", "reply lost"
@@ -37,8 +37,8 @@ OWN_STATEMENTS = (
     "INSERT INTO notes VALUES(?)",
 )
 MESSAGES = (
-    "SELECT seq,m.group_id,event,iif(is_held,token,locked_by) FROM messages m LEFT JOIN rqfast_following USING(seq) "
-    "ORDER BY seq"
+    "SELECT seq,m.group_id,event,iif(is_held,token,locked_by) "
+    "FROM rqfast_5_messages m LEFT JOIN rqfast_5_following USING(seq) ORDER BY seq"
 )
 
 
@@ -246,7 +246,7 @@ class World:
     def __init__(self, seed: int, clock: Clock, statements: Statements, **habits: Any) -> None:
         self.rnd, self.clock = random.Random(seed), clock
         self.db = sqlite3.connect(":memory:", isolation_level=None, cached_statements=256)
-        for text, *parameters in [*migrations.upgrade_statements(statements, None), *zip(TABLES, strict=False)]:
+        for text, *parameters in [*registry.creating(statements, None), *zip(TABLES, strict=False)]:
             self.db.execute(str(text), parameters)
         # Each run has other habits, so that rare situations are common in some.
         self.trouble, self.faults = self.rnd.choice((0.05, 0.4)), self.rnd.choices(FAULTS, k=2)

@@ -60,7 +60,7 @@ IN_HAND = 10
 
 def has_outcome(program: Program | SingleProgram) -> bool:
     """Return whether the reply has the queue's time and a hint."""
-    return program.names[-1] not in ("stored_publish", "single_end", "lone_ack", "lone_nack")
+    return program.names[-1] not in ("stored_publish", "publish_groups", "lone_ack", "lone_nack")
 
 
 class Judge(Tables):
@@ -285,8 +285,8 @@ class Judge(Tables):
             taken += run
             self.counts["run"] += 1
             self.counts["long run"] += len(run) > 1
-        # The last column but one only sorts the rows.
-        assert [[*row[:-2], row[-1]] for row in rows] == self._claimed(taken)
+        # The last column only sorts the rows.
+        assert [row[:-1] for row in rows] == self._claimed(taken)
         self.counts["many long runs"] += len(taken) > len(got) > 1
 
     def _claimable(self, min_priority: int, only: tuple[str, str] | None) -> list[str]:
@@ -438,7 +438,7 @@ def _leases(value: Any) -> list[Lease[Any]]:
 
 def place_in_runs(row: Row) -> Row:
     """Return the sort key of a row in a run: group, rank, place or due time, and seq."""
-    return [row[1], row[FIELDS.index("rank")], row[-2], row[0]]
+    return [row[1], row[FIELDS.index("rank")], row[-1], row[0]]
 
 
 def _story(request: Request, answers: list[Answer], reads: list[list[Row]]) -> str:

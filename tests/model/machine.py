@@ -16,7 +16,6 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant
 from rqfast.sql import Statements
 
 from .plans import (
-    AHEAD,
     BEHIND,
     COUNTS,
     DEDUP_IDS,
@@ -28,7 +27,6 @@ from .plans import (
     MIN_PRIORITIES,
     OPERATIONS,
     PAUSES,
-    PLAIN_SETTLEMENTS,
     PRIORITIES,
     SETTLEMENTS,
     SHARES,
@@ -204,36 +202,14 @@ class QueueMachine(RuleBasedStateMachine):
 
 
 class MixedMachine(QueueMachine):
-    """The default queue with legacy publishers and workers."""
+    """The default queue with publishers of harel."""
 
     counts: ClassVar[Counter[str]] = Counter()
 
-    @rule(group=groups, priority=priorities, visibility=st.sampled_from((None, *VISIBILITIES)))
-    def plain_publish(self, group: str, priority: int, visibility: float | None) -> None:
-        """Publish like a legacy client. Usually a legacy worker claims next, so that there is often a lease in hand."""
+    @rule(group=groups, priority=priorities)
+    def plain_publish(self, group: str, priority: int) -> None:
+        """Publish like harel."""
         self.world.plain.publish(group, priority)
-        if visibility is not None:
-            self.world.plain.claim(visibility, 0.0)
-        self.is_checked = False
-
-    @rule(visibility=st.sampled_from(VISIBILITIES), ahead=st.sampled_from(AHEAD), after=pauses)
-    def plain_claim(self, visibility: float, ahead: float, after: float) -> None:
-        """Claim as a legacy worker, whose clock may be hours ahead."""
-        self.world.wait(after)
-        self.world.plain.claim(visibility, ahead)
-        self.is_checked = False
-
-    @rule(
-        lease=st.sampled_from(WHICH[:6]),
-        # More acks than in the histories, so that a short run sees enough of them.
-        settlement=st.sampled_from((*PLAIN_SETTLEMENTS[:2], *PLAIN_SETTLEMENTS)),
-        keep=st.booleans(),
-        after=pauses,
-    )
-    def plain_settle(self, lease: int, settlement: tuple[str, float], keep: bool, after: float) -> None:
-        """Settle as a legacy worker, perhaps late, perhaps twice."""
-        self.world.wait(after)
-        self.world.plain.settle(lease, *settlement, keep=keep)
         self.is_checked = False
 
 

@@ -131,13 +131,13 @@ class AdminCall:
     def _schedule(self, oracle: Oracle) -> bool:
         name, _, *declared = self.group[0]
         known = oracle.schedules.get(name)
-        period = json.loads(declared[2])[0]
+        period = json.loads(declared[2])["when"]
         next_at = int(oracle.time) + period
         if known is None:
             oracle.schedules[name] = Schedule(next_at, *declared)
         elif [known.group, known.event, known.rule] != declared:
             # A run that is due stays.
-            if known.next_at > oracle.time and json.loads(known.rule)[0] != period:
+            if known.next_at > oracle.time and json.loads(known.rule)["when"] != period:
                 known.next_at = next_at
             known.group, known.event, known.rule = declared
         oracle.next_timer = oracle.first_timer()

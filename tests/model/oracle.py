@@ -439,52 +439,12 @@ class Oracle:
             self.groups[group].priority = max(self.groups[group].priority, 0)
             self.drain(group)
 
-    # -- legacy clients ----------------------------------------------------------------------------
+    # -- publishers of harel -----------------------------------------------------------------------
 
     def plain_publish(self, group: str, event: str, priority: int) -> None:
         """Publish a message without a publish time."""
         self.last_seq += 1
         self.messages[self.last_seq] = Message(self.last_seq, group, event, 0, self.time, None, None)
-        self.groups.setdefault(group, Group(priority, self.turn - 1))
-
-    def is_held_by_rqfast(self, seq: int) -> bool:
-        """Return True if rqfast has a live lease on the message."""
-        message = self.messages.get(seq)
-        return message is not None and message.held_at(self.time) and str(message.holder).startswith("~")
-
-    def plain_claim(self, seq: int, token: str, until: float) -> None:
-        """Check and apply a claim of a legacy worker. It may only take the due head of an unblocked group."""
-        message = self.messages[seq]
-        group, head = message.group, self.head(message.group)
-        assert head is message, f"an old worker has {seq} of {group!r}, its head is {head}"
-        assert message.due <= self.time, f"an old worker has {seq} of {group!r}, which is not due"
-        assert not self.paused, f"an old worker has {seq} of {group!r}, and the queue is paused"
-        assert not self.groups[group].paused, f"an old worker has {seq} of {group!r}, which is paused"
-        ours = [other.seq for other in self.of(group) if self.is_held_by_rqfast(other.seq)]
-        assert not ours, f"an old worker has {seq} of {group!r}, where rqfast holds {ours}"
-        self._forget_runs(group)
-        message.holder, message.held_until = token, until
-        message.attempts += 1
-
-    def _forget_runs(self, group: str) -> None:
-        """Clear expired runs when a legacy worker claims or returns a message of the group."""
-        for message in self.of(group):
-            if message.holder in self.runs and not message.held_at(self.time):
-                message.holder, message.held_until = None, 0.0
-
-    def free(self, seqs: Iterable[int]) -> None:
-        """End the leases of these messages. They keep their attempts."""
-        for seq in seqs:
-            self.messages[seq].holder, self.messages[seq].held_until = None, 0.0
-
-    def plain_settle(self, seq: int, group: str, how: str, holder: str | None, until: float) -> None:
-        """Settle by seq alone, as legacy workers do. Only live leases of rqfast are protected."""
-        message = self.messages.get(seq)
-        if message is not None and not self.is_held_by_rqfast(seq):
-            if how == "ack":
-                del self.messages[seq]
-            else:
-                self._forget_runs(group)
-                message.holder, message.held_until = holder, until if holder else 0.0
-        if how == "ack":
-            self.drain(group)
+        known = self.groups.setdefault(group, Group(priority, self.turn - 1))
+        if known.priority < 0:
+            known.priority = priority

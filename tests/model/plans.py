@@ -183,16 +183,6 @@ TIMING: Final = {
 # Only for histories with keys.
 CANCEL: Final = (Op("cancel", pick=0), Op("cancel", pick=1, step=1))
 
-# How far a legacy worker's clock may be ahead, and how it settles.
-AHEAD: Final = (0.0, 0.0, 0.0, 7200.0)
-PLAIN_SETTLEMENTS: Final[tuple[tuple[str, float], ...]] = (
-    ("ack", 0.0),
-    ("ack", 0.0),
-    ("nack", 0.0),
-    ("park", 1.0),
-    ("park", 20.0),
-)
-
 # (rank, delay, headers). Most messages have none.
 EXTRAS: Final[tuple[tuple[int, float, str | None], ...]] = (
     (0, 0.0, None),

@@ -109,7 +109,7 @@ class Tables:
             self.whole("group_id,priority,turn,paused,ready_at", "groups", "group_id"),
             self.whole("id,seq,until", "dedup", "id"),
             self.whole("lane,n,at", "lane", "lane"),
-            self.whole("t,turn,paused,busy,next_timer", "state", "id"),
+            self.whole("t,turn,paused,removing,next_timer", "state", "id"),
             self.whole(letters, "dead", "seq"),
             [f"SELECT n FROM {self.own} ORDER BY rowid"],
             self.whole("name,next_at,group_id,event,rule,last_at,paused", "schedules", "name"),
@@ -142,11 +142,6 @@ class Tables:
         )
         tables = f'"{self.names["messages"]}" m LEFT JOIN "{self.names["following"]}" USING(seq)'
         return [f"SELECT {columns},retried NOTNULL FROM {tables} ORDER BY seq"]
-
-    def followers_of(self, head: int) -> list[int]:
-        """Return the seqs of the messages that depend on the lease of this head."""
-        runs = f'"{self.names["followers"]}" f,json_each(f.seqs)'
-        return [row[0] for row in self.store.read(f"SELECT value FROM {runs} WHERE head=?", head)]
 
     @property
     def own(self) -> str:

@@ -23,8 +23,8 @@ from rqfast._core import (
     merge,
     shortest_program,
 )
-from rqfast.sql import Statements, migrations
-from rqfast.sql.objects import required
+from rqfast.sql import Statements, registry
+from rqfast.sql.objects import REQUIRED
 
 from .edits import Edit
 
@@ -37,49 +37,51 @@ CALLS = CLAIMS | SETTLEMENTS.keys()
 # Each case is a change to that, and the calls that must then be refused.
 CASES = {
     "usual": ("", set()),
-    "last messages": ("DELETE FROM messages WHERE seq IN (2,4)", set()),
-    "nothing else": ("DELETE FROM messages WHERE seq>1; DELETE FROM groups WHERE group_id>'a'", set()),
+    "last messages": ("DELETE FROM rqfast_5_messages WHERE seq IN (2,4)", set()),
+    "nothing else": ("DELETE FROM rqfast_5_messages WHERE seq>1;"
+                     "DELETE FROM rqfast_5_groups WHERE group_id>'a'", set()),
     "all fields": (
-        "UPDATE messages SET attempts=5,retried=2,forgiven=1,started=5,expires=50,key='k',headers='{}',error='e'",
+        "UPDATE rqfast_5_messages SET attempts=5,retried=2,forgiven=1,started=5,"
+        "expires=50,key='k',headers='{}',error='e'",
         set(),
     ),
-    "client behind": ("UPDATE rqfast_state SET t=103.123456789", set()),
-    "same end of leases": ("UPDATE messages SET lock_expiry=110.25 WHERE seq=1;"
-                           "UPDATE groups SET ready_at=110.25 WHERE group_id='a'", set()),
-    "next one delayed": ("UPDATE messages SET due=200 WHERE seq=2", set()),
-    "own group paused": ("UPDATE groups SET paused=1,ready_at=9e15 WHERE group_id='a'", set()),
-    "expired run": ("UPDATE messages SET locked_by='~x+1',lock_expiry=50 WHERE seq=3;"
-                    "INSERT INTO rqfast_followers VALUES(3,'b','~x+1',50,0,'[4]')", set()),
-    "lease taken": ("UPDATE messages SET locked_by='~x' WHERE seq=1", CALLS - {"claim"}),
-    "lease of another group": ("UPDATE messages SET group_id='z' WHERE seq=1", CALLS - {"claim"}),
-    "lease expired": ("UPDATE messages SET lock_expiry=50 WHERE seq=1;"
-                      "UPDATE messages SET locked_by='~x',lock_expiry=200 WHERE seq=2", {"extend"}),
-    "queue paused": ("UPDATE rqfast_state SET paused=1", CLAIMS | NACKS),
-    "timer due": ("UPDATE rqfast_state SET next_timer=100.25", CLAIMS | NACKS),
-    "limit": ("INSERT INTO rqfast_limits(prefix,upto,running,again) VALUES('x','y',1,0)", CLAIMS | NACKS),
-    "group due": ("UPDATE groups SET ready_at=100.25 WHERE group_id='b'", CLAIMS),
-    "group empty": ("DELETE FROM messages WHERE group_id='b'", CLAIMS),
-    "group paused": ("UPDATE groups SET paused=1 WHERE group_id='b'", CLAIMS),
-    "group leased": ("UPDATE messages SET locked_by='~x',lock_expiry=100.25 WHERE seq=4", CLAIMS),
-    "head delayed": ("UPDATE messages SET due=200 WHERE group_id='b'", CLAIMS),
-    "head expired": ("UPDATE messages SET expires=100.25 WHERE seq=3", CLAIMS),
+    "client behind": ("UPDATE rqfast_5_state SET t=103.123456789", set()),
+    "same end of leases": ("UPDATE rqfast_5_messages SET lock_expiry=110.25 WHERE seq=1;"
+                           "UPDATE rqfast_5_groups SET ready_at=110.25 WHERE group_id='a'", set()),
+    "next one delayed": ("UPDATE rqfast_5_messages SET due=200 WHERE seq=2", set()),
+    "own group paused": ("UPDATE rqfast_5_groups SET paused=1,ready_at=9e15 WHERE group_id='a'", set()),
+    "expired run": ("UPDATE rqfast_5_messages SET locked_by='~x+1',lock_expiry=50 WHERE seq=3;"
+                    "INSERT INTO rqfast_5_followers VALUES(3,'b','~x+1',50,0,'[4]')", set()),
+    "lease taken": ("UPDATE rqfast_5_messages SET locked_by='~x' WHERE seq=1", CALLS - {"claim"}),
+    "lease of another group": ("UPDATE rqfast_5_messages SET group_id='z' WHERE seq=1", CALLS - {"claim"}),
+    "lease expired": ("UPDATE rqfast_5_messages SET lock_expiry=50 WHERE seq=1;"
+                      "UPDATE rqfast_5_messages SET locked_by='~x',lock_expiry=200 WHERE seq=2", {"extend"}),
+    "queue paused": ("UPDATE rqfast_5_state SET paused=1", CLAIMS | NACKS),
+    "timer due": ("UPDATE rqfast_5_state SET next_timer=100.25", CLAIMS | NACKS),
+    "limit": ("INSERT INTO rqfast_5_limits(prefix,upto,running,again) VALUES('x','y',1,0)", CLAIMS | NACKS),
+    "group due": ("UPDATE rqfast_5_groups SET ready_at=100.25 WHERE group_id='b'", CLAIMS),
+    "group empty": ("DELETE FROM rqfast_5_messages WHERE group_id='b'", CLAIMS),
+    "group paused": ("UPDATE rqfast_5_groups SET paused=1 WHERE group_id='b'", CLAIMS),
+    "group leased": ("UPDATE rqfast_5_messages SET locked_by='~x',lock_expiry=100.25 WHERE seq=4", CLAIMS),
+    "head delayed": ("UPDATE rqfast_5_messages SET due=200 WHERE group_id='b'", CLAIMS),
+    "head expired": ("UPDATE rqfast_5_messages SET expires=100.25 WHERE seq=3", CLAIMS),
 }  # fmt: skip
 
 
 class Client:
-    """A queue with legacy triggers and a history, and a client that has just claimed its first message."""
+    """A queue with a history, and a client that has just claimed its first message."""
 
     def __init__(self, statements):
         self.db = sqlite3.connect(":memory:", isolation_level=None)
         self.texts, self.number = StatementTexts(statements.queue, False), 0
-        self.tables = [statements.names[one.name] for one in required() if one.kind == "table"]
-        for text, *values in migrations.upgrade_statements(statements, None):
+        self.tables = [statements.names[one.name] for one in REQUIRED if one.kind == "table"]
+        for text, *values in registry.creating(statements, None):
             self.db.execute(text, values)
         self.db.execute(statements.operate["history_add"])
         self.db.execute(statements.queue["followers_end"])
         self.db.execute(statements.queue["lane_open"], ('["lane"]', 0))
-        self.db.executemany("INSERT INTO groups(group_id) VALUES(?)", "abc")
-        self.db.executemany("INSERT INTO messages(group_id,event,published_at) VALUES(?,'1',1/3.0)", "aabbc")
+        self.db.executemany("INSERT INTO rqfast_5_groups(group_id) VALUES(?)", "abc")
+        self.db.executemany("INSERT INTO rqfast_5_messages(group_id,event,published_at) VALUES(?,'1',1/3.0)", "aabbc")
         self.lease = self.claim()
 
     def close(self):
@@ -110,7 +112,7 @@ class Client:
 
     def rows(self):
         # Each request that reads `fresh` sets it first.
-        self.db.execute("UPDATE rqfast_state SET fresh=0")
+        self.db.execute("UPDATE rqfast_5_state SET fresh=0")
         return {table: self.db.execute(f'SELECT * FROM "{table}"').fetchall() for table in self.tables}
 
 
@@ -118,7 +120,7 @@ def compare(statements, case, call):
     """Run a call in both forms. Return whether the short one refused it."""
     now = NOW + 0.25
     with closing(Client(statements)) as client:
-        client.db.executescript(f"UPDATE rqfast_state SET busy=1; {CASES[case][0]}; UPDATE rqfast_state SET busy=0")
+        client.db.executescript(CASES[case][0])
         before, (_, lone) = client.rows(), client.prepare(call, now)
         assert [name[:5] for name in lone.names] == ["lone_"]
         client.db.execute("BEGIN")
@@ -162,7 +164,7 @@ CONDITIONS = {
     "lease expired": (" AND lock_expiry>=NEW.t", ""),
     "queue paused": ("paused OR ", ""),
     "timer due": ("next_timer<=", "next_timer<"),
-    "limit": ('EXISTS(SELECT 1 FROM "rqfast_limits")', "0"),
+    "limit": ("EXISTS(SELECT 1 FROM rqfast_5_limits)", "0"),
     "group due": ("ready_at<=", "ready_at<"),
     "group empty": (f"LIMIT 1),{REFUSE}", "LIMIT 1),NULL"),
     "group paused": ("g.paused=0", "1"),

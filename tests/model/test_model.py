@@ -35,7 +35,7 @@ SEEN = {
     "ack": 10,
     "ack lost": 3,
 }
-SEEN_MIXED = {"publish": 150, "leases": 60, "plain publish": 100, "plain claim": 50, "plain ack": 8}
+SEEN_MIXED = {"publish": 150, "leases": 60, "plain publish": 100}
 # Events that the seeded histories must have.
 SEEN_AT_ALL = (
     "duplicate", "late", "unasked", "nack", "nack lost", "park", "park lost", "defer", "defer lost", "extend",
@@ -54,10 +54,7 @@ SEEN_RUNS = (
     "many long runs", "ack of a whole run", "ack of a prefix", "followers leased", "ack early", "ack lost",
     "reply lost",
 )  # fmt: skip
-SEEN_BESIDE = (
-    "leases", "long run", "ack", "ack lost", "plain publish", "plain claim", "plain claim of nothing", "plain ack",
-    "plain nack", "plain park", "plain settlement of a live lease",
-)  # fmt: skip
+SEEN_BESIDE = ("leases", "long run", "ack", "ack lost", "plain publish")
 
 
 def run(machine: type[QueueMachine], requests: int, seen: dict[str, int] = SEEN) -> None:
@@ -104,13 +101,13 @@ def test_a_queue_with_a_name_beside_the_default_one_does_what_the_oracle_says() 
 
 
 @pytest.mark.slow
-def test_the_default_queue_with_old_workers_on_it_does_what_the_oracle_says() -> None:
+def test_the_default_queue_with_publishers_of_harel_on_it_does_what_the_oracle_says() -> None:
     run(MixedMachine, MACHINE, SEEN_MIXED)
 
 
-@pytest.mark.nightly("a normal run has shorter histories with old workers")
-def test_longer_histories_with_old_workers_from_fixed_seeds() -> None:
-    histories(None, SEEN_BESIDE, plain=0.5)
+@pytest.mark.nightly("a normal run has shorter histories with publishers of harel")
+def test_longer_histories_with_publishers_of_harel_from_fixed_seeds() -> None:
+    histories(None, SEEN_BESIDE, plain=0.15)
 
 
 @pytest.mark.slow
@@ -120,7 +117,7 @@ def test_longer_histories_from_fixed_seeds(queue: str | None) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("plain", [0.0, 0.3])
+@pytest.mark.parametrize("plain", [0.0, 0.1])
 def test_longer_histories_of_runs_in_both_forms(plain: float) -> None:
     histories(None, SEEN_RUNS, runs=0.9, workers=0.6, leasing=0.2, crowd=25, plain=plain)
 
@@ -132,7 +129,7 @@ def test_a_new_run_of_a_schedule_is_not_taken_for_the_missed_one() -> None:
 
 def test_longer_histories_of_single_calls_in_a_file() -> None:
     histories(
-        None, ("single", "publish", "leases", "ack", "ack lost", "crash"), single=0.7, calls=(1,), plain=0.3, timing=0.0
+        None, ("single", "publish", "leases", "ack", "ack lost", "crash"), single=0.7, calls=(1,), plain=0.1, timing=0.0
     )
 
 

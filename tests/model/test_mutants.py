@@ -4,8 +4,6 @@ They include the mistakes of the first prototype.
 
 One mistake has its own test at the end: settlements that check the lease again instead of using the stored verdict. It
 shows only if one batch has two settlements of a group that are not acks, which the batcher never produces.
-The mistake "legacy workers take a second message of a group" is missing here. It needs a redriven message that becomes
-the head while another message of its group is in work and has the smallest seq. See tests/moving.
 """
 
 from __future__ import annotations
@@ -39,7 +37,6 @@ FIRST_SEEDS = {
     "dead letters forget the priority": 42,
     "redrive takes the largest seqs first": 42,
     "a known dedup id refuses bundles of others": 39,
-    "old workers free what rqfast holds": 37,
     "skip replaces the event": 36,
     "a message that has expired waits": 1,
     "a message that was claimed and has expired does not wait": 24,
@@ -51,7 +48,6 @@ FIRST_SEEDS = {
     "acks of a run in one list in any order": 23,
     "of two extensions of a run the first counts": 22,
     "a sleep is over at once": 20,
-    "an old ack takes a paused group along": 20,
     "claims of a min_priority do not test live leases": 20,
     "settlements of a run that has ended": 20,
     "tidying leaves what is held back": 20,
@@ -59,10 +55,8 @@ FIRST_SEEDS = {
     "claims of some groups do not test the due time": 15,
     "delete leaves what is parked": 18,
     "dead letters stay in the queue": 17,
-    "old workers leave a run that has lapsed": 17,
     "redrive ignores the limit": 17,
     "acks of a run see nothing before them of a smaller rank": 16,
-    "after an old nack the group is claimable late": 15,
     "claims do not test the due time": 15,
     "a claim of a min_priority ignores the pause of the queue": 14,
     "a look at a prefix sees what is held back": 14,
@@ -80,7 +74,6 @@ FIRST_SEEDS = {
     "a paused group has the priority 0 before it has a message": 8,
     "release counts parkings that are over": 10,
     "a claim ends the runs of other groups": 8,
-    "an old publisher's message leaves ready_at as it was": 7,
     "messages of a lost ack take their dedup id": 7,
     "the statements of a lost dead letter run": 7,
     "a dead letter of a run gives back the rest": 6,
@@ -91,7 +84,6 @@ FIRST_SEEDS = {
     "a look sees groups that are held back": 5,
     "cancel takes what is in work": 5,
     "drop takes others along": 5,
-    "old workers delete what rqfast holds": 6,
     "redrive takes the lowest priority": 5,
     "LIMIT before the test of the head's due time": 4,
     "LIMIT before the test of the pause": 4,
@@ -106,8 +98,6 @@ FIRST_SEEDS = {
     "claims of some groups do not test the pause": 4,
     "delete says yes of what is in work": 4,
     "extend is accepted though the group has gone on": 4,
-    "followers keep a lease that their head has lost": 4,
-    "old workers take what is not due": 4,
     "parking does not hold the group back": 4,
     "redrive leaves ready_at as it was": 4,
     "the same declaration starts again": 4,
@@ -148,20 +138,20 @@ FIRST_SEEDS = {
     "followers stay when their group is claimed again": 8,
 }
 
-T = '(SELECT t FROM "rqfast_state")'
-HEAD = '"messages" k INDEXED BY "rqfast_m_head" WHERE k.group_id=g.group_id ORDER BY k.rank,k.due,k.seq LIMIT 1'
+T = "(SELECT t FROM rqfast_5_state)"
+HEAD = "rqfast_5_messages k INDEXED BY rqfast_5_m_head WHERE k.group_id=g.group_id ORDER BY k.rank,k.due,k.seq LIMIT 1"
 DUE = f" AND (SELECT k.due FROM {HEAD})<={T}"
 LIVE = (
-    ' AND NOT EXISTS(SELECT 1 FROM "messages" l INDEXED BY "rqfast_m_lock" WHERE l.group_id=g.group_id '
+    " AND NOT EXISTS(SELECT 1 FROM rqfast_5_messages l INDEXED BY rqfast_5_m_lock WHERE l.group_id=g.group_id "
     f"AND l.locked_by IS NOT NULL AND l.lock_expiry>={T})"
 )
 SAME_LEASE = "m.locked_by=a.key AND m.group_id=j.value"
 TWO_LISTS = "m.locked_by IN (SELECT t.key FROM json_each(?3) t)"
-GOING = '(SELECT 1-paused FROM "rqfast_state")'
-ANY = f'IN (SELECT id FROM (SELECT turn, r, id FROM "rqfast_any" ORDER BY turn, r LIMIT ?1*{GOING}))'
+GOING = "(SELECT 1-paused FROM rqfast_5_state)"
+ANY = f"IN (SELECT id FROM (SELECT turn, r, id FROM rqfast_5_any ORDER BY turn, r LIMIT ?1*{GOING}))"
 READY = re.compile(r"CASE WHEN paused THEN 9e15 ELSE (coalesce\(.*?LIMIT 1\),8e15\)) END")
 NOBODY = (
-    'WHERE NOT EXISTS(SELECT 1 FROM "messages" l WHERE l.group_id="groups".group_id '
+    "WHERE NOT EXISTS(SELECT 1 FROM rqfast_5_messages l WHERE l.group_id=rqfast_5_groups.group_id "
     f"AND l.locked_by IS NOT NULL AND l.lock_expiry>={T}) AND"
 )
 
@@ -178,13 +168,13 @@ OLD: dict[str, list[Edit]] = {
         Edit(
             "claim_any",
             ANY,
-            ANY + ' AND (SELECT k.due FROM "messages" k WHERE k.group_id="groups".group_id '
+            ANY + " AND (SELECT k.due FROM rqfast_5_messages k WHERE k.group_id=rqfast_5_groups.group_id "
             f"ORDER BY k.rank,k.due,k.seq LIMIT 1)<={T}",
         ),
     ],
     "LIMIT before the test of live leases": [
         Edit("any", LIVE, ""),
-        Edit("claim_any", ANY, ANY + LIVE.replace("g.group_id", '"groups".group_id')),
+        Edit("claim_any", ANY, ANY + LIVE.replace("g.group_id", "rqfast_5_groups.group_id")),
     ],
     "LIMIT before the test of the pause": [
         Edit("any", " AND g.paused=0", ""),
@@ -237,8 +227,8 @@ NEW: dict[str, list[Edit]] = {
     ],
     "deferring keeps the place": [Edit("settle_apply", "WHEN 3 THEN", "WHEN 7 THEN")],
     "a claim leaves the turn as it was": [
-        Edit("claim_any", ', turn=(SELECT turn FROM "rqfast_state")', ""),
-        Edit("claim_heads", ' AND turn=(SELECT turn FROM "rqfast_state")', ""),
+        Edit("claim_any", ", turn=(SELECT turn FROM rqfast_5_state)", ""),
+        Edit("claim_heads", " AND turn=(SELECT turn FROM rqfast_5_state)", ""),
     ],
     "a claim costs no attempt": [Edit("claim_heads", ", attempts=attempts+1", "")],
     "a claim takes the latest groups": [Edit("claim_any", "ORDER BY turn, r", "ORDER BY turn DESC, r")],
@@ -262,20 +252,19 @@ NEW: dict[str, list[Edit]] = {
     "seqs go on from 1 when the queue is empty": [
         Edit(
             "lane_step_publishing",
-            "SELECT seq FROM sqlite_sequence WHERE name='messages'",
-            'SELECT max(seq) FROM "messages"',
+            "SELECT seq FROM sqlite_sequence WHERE name='rqfast_5_messages'",
+            "SELECT max(seq) FROM rqfast_5_messages",
         ),
     ],
     "a dedup id that stands is published again": [
         Edit("publish_full", re.compile(r"value->>5 IS NULL OR .*"), "1)"),
     ],
     "a dedup id takes the seq of its last publish": [
-        Edit("dedup_take", f' WHERE "rqfast_dedup".until<={T}', ""),
+        Edit("dedup_take", f" WHERE rqfast_5_dedup.until<={T}", ""),
     ],
     "dedup ids never end": [Edit("dedup_prune", "d.until<=", "d.until<0 AND d.until<=")],
     "a paused group goes when it is empty": [
         Edit("groups_ready", "WHEN paused THEN 9e15", "WHEN paused THEN 8e15"),
-        Edit("old_drain", "WHEN OLD.paused", "WHEN OLD.paused>1"),
     ],
     "an empty group stays": [Edit("groups_drain", "8e15", "7e15")],
     "ready_at ignores live leases' end": [
@@ -294,7 +283,7 @@ NEW: dict[str, list[Edit]] = {
         Edit("claim_heads", f"(locked_by IS NULL OR lock_expiry<{T}) AND ", ""),
     ],
     "a claim takes groups that another one holds": [
-        Edit("claim_heads", ' AND turn=(SELECT turn FROM "rqfast_state")', ""),
+        Edit("claim_heads", " AND turn=(SELECT turn FROM rqfast_5_state)", ""),
         Edit("claim_heads", f"(locked_by IS NULL OR lock_expiry<{T}) AND ", ""),
     ],
     "the hint tells the lowest priority": [Edit("outcome_high", "g.priority DESC", "g.priority")],
@@ -309,28 +298,11 @@ NEW: dict[str, list[Edit]] = {
     ],
     "a look says too late when to look again": [Edit("look", "SELECT min(ready_at)", "SELECT max(ready_at)")],
 }
-# Mistakes in the triggers that keep legacy clients in order.
+# Mistakes in the triggers for the publishers of harel.
 BESIDE: dict[str, list[Edit]] = {
-    "an old publisher's message has no due time": [Edit("old_publish", re.compile("BEGIN UPDATE .*?;"), "BEGIN")],
-    "an old publisher's message leaves ready_at as it was": [
-        Edit("old_publish", re.compile('UPDATE "groups" .*?; END'), "END"),
-    ],
-    "an old publisher's group has no turn": [Edit("old_group", "NEW.turn=0", "NEW.turn=-1")],
-    "old workers take what is not due": [Edit("old_claim", f"NEW.due>{T} OR ", "")],
-    "old workers take what is not the head": [Edit("old_claim", "NEW.seq<>(SELECT", "NEW.seq>(SELECT")],
-    "old workers take messages of paused groups": [Edit("old_claim", "(SELECT g.paused FROM", "(SELECT 0 FROM")],
-    "old workers free what rqfast holds": [Edit("old_nack", "OLD.locked_by GLOB", "OLD.locked_by=")],
-    "old workers delete what rqfast holds": [Edit("old_ack", "OLD.locked_by GLOB", "OLD.locked_by=")],
-    "old workers' claims cost no attempt": [Edit("old_held", "attempts+1", "attempts")],
-    "after an old nack the group is claimable late": [
-        Edit("old_held", re.compile("BEGIN UPDATE .*?;"), "BEGIN"),
-    ],
-    "after an old ack the group is claimable late": [
-        Edit("old_done", re.compile("BEGIN UPDATE .*?;"), "BEGIN SELECT 1;"),
-    ],
-    "an old ack takes a paused group along": [Edit("old_drain", "WHEN OLD.paused", "WHEN OLD.paused>1")],
-    "rqfast's settlements are taken for an old worker's": [Edit("clock_step", "busy=1", "busy=0")],
-    "old workers are taken for rqfast after a settlement": [Edit("outcome", "busy=0", "busy=1")],
+    "an old publisher's message has no due time": [Edit("harel_publish", T, "0")],
+    "an old publisher's message leaves ready_at as it was": [Edit("harel_publish", "ready_at>0", "0")],
+    "an old publisher's group has no turn": [Edit("harel_group", ")-1", ")*0")],
 }
 # Mistakes in admin operations.
 OPERATE: dict[str, list[Edit]] = {
@@ -474,14 +446,13 @@ RUNS: dict[str, list[Edit]] = {
         Edit("settle_verdict", f"AND m.lock_expiry<{T} AND EXISTS", "AND EXISTS"),
         Edit(
             "settle_verdict",
-            re.compile(r"(?<=o\.lock_expiry>=\(SELECT t FROM \"rqfast_state\"\))"),
+            re.compile(r"(?<=o\.lock_expiry>=\(SELECT t FROM rqfast_5_state\))"),
             " AND o.seq<>m.seq",
         ),
     ],
     "release counts what is left of a run that has ended": [
         Edit("release_count", "AND NOT (rtrim(", "AND NOT (0 AND rtrim("),
     ],
-    "old workers leave a run that has lapsed": [Edit("old_run", f"l.lock_expiry<{T}", "l.lock_expiry<0")],
 }
 # Mistakes in claims with a filter.
 KEPT = re.compile(r"\(value->>6 IS NULL OR .*?\) a\)\)")
@@ -496,8 +467,8 @@ AMONG: dict[str, list[Edit]] = {
     "a claim of a prefix takes what comes before": [Edit("claim_prefix", SOME_PREFIX, "id<?3->>1")],
     "a claim of a prefix ignores the min_priority": [Edit("claim_prefix", "priority>=?4", "?4=?4")],
     "a claim of a prefix leaves the turn as it was": [
-        Edit("claim_prefix", ', turn=(SELECT turn FROM "rqfast_state")', ""),
-        Edit("claim_heads", ' AND turn=(SELECT turn FROM "rqfast_state")', ""),
+        Edit("claim_prefix", ", turn=(SELECT turn FROM rqfast_5_state)", ""),
+        Edit("claim_heads", " AND turn=(SELECT turn FROM rqfast_5_state)", ""),
     ],
     "claims of some groups do not test live leases": [Edit("named", LIVE, "")],
     "claims of some groups do not test the due time": [Edit("named", DUE, "")],
@@ -568,7 +539,7 @@ AGAIN: dict[str, list[Edit]] = {
     "read again, a run has nothing": [Edit("run_read", "locked_by>?1", "locked_by>?1||'~'")],
     "read again, a run has no followers": [Edit("run_read", "WHERE is_held", "WHERE 0")],
     "read again, followers lack their attempt": [Edit("run_read", "until,1 FROM", "until,0 FROM")],
-    "read again, a run does not say in what order it comes": [Edit("run_read", "m.due,m.expires", "0.0,m.expires")],
+    "read again, a run does not say in what order it comes": [Edit("run_read", "m.expires,m.due", "m.expires,0.0")],
     "read again, dedup ids have other seqs": [Edit("dedup_seqs_again", "SELECT d.seq", "SELECT d.seq+1")],
     "read again, no settlement is lost": [Edit("outcome_again", "json(lost_n)", "json('[]')")],
     "read again, no ack is lost": [Edit("outcome_again", "json(lost_a)", "json('[]')")],
@@ -599,13 +570,12 @@ SINGLE: dict[str, list[Edit]] = {
     "a single ack does not test the lease": [Edit("single_ack", "locked_by=?2", "?2=?2")],
 }
 # Mistakes with the messages behind the head of a run.
-HEAD_HOLDS = re.compile(r'\(SELECT locked_by FROM "messages" WHERE seq=\w+\.head\) IS \w+\.token')
+HEAD_HOLDS = re.compile(r"\(SELECT locked_by FROM rqfast_5_messages WHERE seq=\w+\.head\) IS \w+\.token")
 FOLLOWERS: dict[str, list[Edit]] = {
     "followers stay when their group is claimed again": [Edit("followers_end", "WHERE ", "WHERE 0 AND ")],
     "a claim ends the runs of other groups": [Edit("followers_end", "group_id=NEW", "group_id<>NEW")],
     "followers lose their attempt": [Edit("followers_lease", "attempts+1", "attempts")],
     "followers get no lease": [Edit("followers_lease", HEAD_HOLDS, "0")],
-    "followers keep a lease that their head has lost": [Edit("followers_lease", HEAD_HOLDS, "1")],
     "the leases of followers never end": [Edit("followers_lease", "OLD.until", "9e15")],
     "followers come back after their ack": [Edit("followers_lease", "WHERE (SELECT 1", "WHERE 1 OR (SELECT 1")],
     "ordered acks are never lost": [Edit("run_ordered_verdict", "WHERE NOT EXISTS", "WHERE 0 AND NOT EXISTS")],
@@ -652,7 +622,7 @@ GONE_ON: Habits = CALM | {
 }
 OTHERS: Habits = ACKS | {"groups": GROUPS, "meddling": 0.3, "crowd": 6, "min_priorities": (0,), "pauses": (0.0,)}
 LATE_ACKS: Habits = ACKS | {"calls": (4, 8), "pauses": (0.0, 1.0, 3.0), "visibilities": (1.0,)}
-PLAIN: Habits = {"plain": 0.5}
+PLAIN: Habits = {"plain": 0.15}
 OPERATOR: Habits = CALM | {"operating": 0.3, "operations": OPERATIONS, "groups": GROUPS[:3]}
 BURIED: Habits = OPERATOR | {
     "settlements": (("dead", "why"), ("dead", "why"), ("ack", 0.0)),
@@ -695,17 +665,12 @@ HABITS: dict[str, Habits] = {
     **{name: RUNNING | {"workers": 0.9} for name in FOLLOWERS if "worker" in name},
     **{name: RUNNING | {"operating": 0.2, "operations": OPERATIONS[7:13]} for name in FOLLOWERS if "operat" in name},
     **{name: RUNNING | {"keys": 0.5, "operating": 0.1} for name in FOLLOWERS if "key" in name},
-    "followers keep a lease that their head has lost": PLAIN | RUNNING | {"keys": 0.3, "visibilities": (1.0,)},
     **dict.fromkeys(RUNS, RUNNING),
     **{name: EXTENDED for name in RUNS if "exten" in name},
     **{name: PUT_OFF for name in RUNS if "nack" in name or "parking" in name or "deferral" in name},
     "a nack of a run gives an attempt back twice": PUT_OFF | {"keys": 0.7},
-    "old workers leave a run that has lapsed": PLAIN | RUNNING,
     "release counts what is left of a run that has ended": RUNNING
     | {"operating": 0.3, "operations": OPERATIONS[7:9], "visibilities": (1.0,)},
-    "an old ack takes a paused group along": CALM
-    | PLAIN
-    | {"groups": GROUPS[:3], "crowd": 2, "operating": 0.2, "operations": OPERATIONS[:3], "plain": 0.7},
     **{name: BURIED if name.startswith(("redrive", "drop", "a buried")) else OPERATOR for name in OPERATE},
     **{name: OPERATOR | {"dedup": 0.5} for name in OPERATE if "dedup id" in name},
     "dropping dead letters keeps the dedup ids": BURIED | {"dedup": 0.5},
@@ -720,6 +685,7 @@ HABITS: dict[str, Habits] = {
     "LIMIT before the test of the pause": OTHERS,
     "a paused group goes when it is empty": OTHERS,
     "a publish leaves ready_at as it was": CALM | {"extras": EXTRAS[:1], "settlements": SETTLEMENTS[7:10]},
+    "an old publisher's message leaves ready_at as it was": CALM | {"settlements": SETTLEMENTS[7:10], "plain": 0.3},
 }
 
 
@@ -760,7 +726,7 @@ def test_the_machine_finds_a_mutant_and_tells_it_in_a_few_steps(name: str) -> No
 
 OBEYS = re.compile(r" AND key NOT IN \(.*?=\?2\)\)\)")
 OTHER = (
-    ' AND NOT EXISTS(SELECT 1 FROM "messages" o WHERE o.group_id=value->>2 AND o.seq<>value->>0 '
+    " AND NOT EXISTS(SELECT 1 FROM rqfast_5_messages o WHERE o.group_id=value->>2 AND o.seq<>value->>0 "
     f"AND o.locked_by IS NOT NULL AND o.lock_expiry>={T})"
 )
 
@@ -779,11 +745,11 @@ def two_extensions(statements: Statements) -> tuple[set[int], set[int]]:
         settle = [statements.queue[name] for name in ("settle_verdict", "settle_apply")]
         # Between verdict and effect, give the first message a live lease, as the other extension would.
         store.transaction([[settle[0], rows, "A0"]])
-        store.transaction([[f'UPDATE "messages" SET lock_expiry=9e9 WHERE seq={leases[1].seq}']])
+        store.transaction([[f"UPDATE rqfast_5_messages SET lock_expiry=9e9 WHERE seq={leases[1].seq}"]])
         store.transaction([[settle[1], rows, "A0", 1, 9]])
-        lost = orjson.loads(store.read('SELECT lost_n FROM "rqfast_lane" WHERE lane=?', "A0")[0][0])
+        lost = orjson.loads(store.read("SELECT lost_n FROM rqfast_5_lane WHERE lane=?", "A0")[0][0])
         told = {one.seq for place, one in enumerate(leases) if place not in lost}
-        extended = store.read('SELECT seq FROM "messages" WHERE lock_expiry=?', world.oracle.time + 30.0)
+        extended = store.read("SELECT seq FROM rqfast_5_messages WHERE lock_expiry=?", world.oracle.time + 30.0)
         return told, {row[0] for row in extended}
 
 

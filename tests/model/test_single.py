@@ -10,10 +10,10 @@ import pytest
 import rqfast
 from rqfast._core import ACK, Batcher, Claim, ClaimOptions, ResultSlot, Settlement, StatementTexts, merge
 from rqfast.sql import Statements
-from rqfast.sql.objects import required
+from rqfast.sql.objects import REQUIRED
 
 STATEMENTS = Statements(None)
-TABLES = [STATEMENTS.names[one.name] for one in required() if one.kind == "table"]
+TABLES = [STATEMENTS.names[one.name] for one in REQUIRED if one.kind == "table"]
 NOW = 100.25
 CALLS = ("ack", "claim", "ack and claim", "claim two", "ack and claim two")
 
@@ -21,38 +21,39 @@ CALLS = ("ack", "claim", "ack and claim", "claim two", "ack and claim two")
 # has 5. Each case is a change to that.
 CASES = {
     "usual": "",
-    "last messages": "DELETE FROM messages WHERE seq IN (2,4)",
-    "nothing else": "DELETE FROM messages WHERE seq>1; DELETE FROM groups WHERE group_id>'a'",
-    "all fields": "UPDATE messages SET attempts=5,rank=-2,expires=50,key='k',headers='{}',published_at=1/3.0",
-    "legacy message": "UPDATE messages SET published_at=NULL; UPDATE groups SET priority=-1",
-    "client behind": "UPDATE rqfast_state SET t=103.123456789",
-    "other turn": "UPDATE groups SET turn=-1 WHERE group_id='c'",
+    "last messages": "DELETE FROM rqfast_5_messages WHERE seq IN (2,4)",
+    "nothing else": "DELETE FROM rqfast_5_messages WHERE seq>1; DELETE FROM rqfast_5_groups WHERE group_id>'a'",
+    "all fields": "UPDATE rqfast_5_messages SET attempts=5,rank=-2,expires=50,key='k',headers='{}',published_at=1/3.0",
+    "message of harel": "UPDATE rqfast_5_messages SET published_at=NULL; UPDATE rqfast_5_groups SET priority=-1",
+    "client behind": "UPDATE rqfast_5_state SET t=103.123456789",
+    "other turn": "UPDATE rqfast_5_groups SET turn=-1 WHERE group_id='c'",
     "same end of leases": (
-        "UPDATE messages SET lock_expiry=110.25 WHERE seq=1; UPDATE groups SET ready_at=110.25 WHERE group_id='a'"
+        "UPDATE rqfast_5_messages SET lock_expiry=110.25 WHERE seq=1;"
+        "UPDATE rqfast_5_groups SET ready_at=110.25 WHERE group_id='a'"
     ),
-    "next one delayed": "UPDATE messages SET due=200 WHERE seq=2",
-    "lease taken": "UPDATE messages SET locked_by='~x' WHERE seq=1",
-    "lease of another group": "UPDATE messages SET group_id='z' WHERE seq=1",
-    "earlier lease": "UPDATE messages SET locked_by='~x',lock_expiry=50 WHERE seq=4",
+    "next one delayed": "UPDATE rqfast_5_messages SET due=200 WHERE seq=2",
+    "lease taken": "UPDATE rqfast_5_messages SET locked_by='~x' WHERE seq=1",
+    "lease of another group": "UPDATE rqfast_5_messages SET group_id='z' WHERE seq=1",
+    "earlier lease": "UPDATE rqfast_5_messages SET locked_by='~x',lock_expiry=50 WHERE seq=4",
     "expired run": (
-        "UPDATE messages SET locked_by='~x+1',lock_expiry=50 WHERE seq=3;"
-        "INSERT INTO rqfast_followers VALUES(3,'b','~x+1',50,0,'[4]')"
+        "UPDATE rqfast_5_messages SET locked_by='~x+1',lock_expiry=50 WHERE seq=3;"
+        "INSERT INTO rqfast_5_followers VALUES(3,'b','~x+1',50,0,'[4]')"
     ),
-    "queue paused": "UPDATE rqfast_state SET paused=1",
-    "groups paused": "UPDATE groups SET paused=1 WHERE group_id<'c'",
-    "timer due": "UPDATE rqfast_state SET next_timer=100.25",
-    "limit reached": "INSERT INTO messages(group_id,event,locked_by,lock_expiry) VALUES('b2','1','~x',200)",
-    "groups due": "UPDATE groups SET ready_at=100.25 WHERE group_id>'a'",
-    "group empty": "DELETE FROM messages WHERE group_id='b'",
-    "group leased": "UPDATE messages SET locked_by='~x',lock_expiry=100.25 WHERE seq=4",
-    "head delayed": "UPDATE messages SET due=200 WHERE group_id='b'",
-    "head expired": "UPDATE messages SET expires=100.25 WHERE seq=3",
+    "queue paused": "UPDATE rqfast_5_state SET paused=1",
+    "groups paused": "UPDATE rqfast_5_groups SET paused=1 WHERE group_id<'c'",
+    "timer due": "UPDATE rqfast_5_state SET next_timer=100.25",
+    "limit reached": "INSERT INTO rqfast_5_messages(group_id,event,locked_by,lock_expiry) VALUES('b2','1','~x',200)",
+    "groups due": "UPDATE rqfast_5_groups SET ready_at=100.25 WHERE group_id>'a'",
+    "group empty": "DELETE FROM rqfast_5_messages WHERE group_id='b'",
+    "group leased": "UPDATE rqfast_5_messages SET locked_by='~x',lock_expiry=100.25 WHERE seq=4",
+    "head delayed": "UPDATE rqfast_5_messages SET due=200 WHERE group_id='b'",
+    "head expired": "UPDATE rqfast_5_messages SET expires=100.25 WHERE seq=3",
 }
 
 
 @pytest.fixture(scope="module")
 def held(tmp_path_factory):
-    """A connection to a queue with legacy triggers, a history and a saved step, and the lease of its first message."""
+    """A connection to a queue with a history and a saved step, and the lease of its first message."""
     path = tmp_path_factory.mktemp("single") / "queue.db"
     with rqfast.connect(path, clock=lambda: 100.0, synchronous="OFF", hub=False) as queue:
         queue.keep_history(600)
@@ -63,8 +64,7 @@ def held(tmp_path_factory):
         queue.save_step(lease, "paid")
     with closing(sqlite3.connect(path, isolation_level=None)) as db:
         db.execute(STATEMENTS.queue["lane_open"], ('["lane"]', 0))
-        for text in (*STATEMENTS.compat.values(), STATEMENTS.queue["followers_end"]):
-            db.execute(text)
+        db.execute(STATEMENTS.queue["followers_end"])
         yield db, lease
 
 
@@ -82,10 +82,12 @@ def batch_of(name, lease):
 
 def effects(db, case, program):
     """Return the results of a program and the rows that it leaves. Only the general form has a lane."""
-    db.executescript(f"BEGIN; UPDATE rqfast_state SET busy=1; {CASES[case]}; UPDATE rqfast_state SET busy=0")
+    db.executescript(f"BEGIN; {CASES[case]}")
     try:
         slots = [list(map(list, db.execute(text, values))) for text, *values in program.statements(NOW)]
-        rows = {table: db.execute(f'SELECT * FROM "{table}"').fetchall() for table in TABLES if table != "rqfast_lane"}
+        rows = {
+            table: db.execute(f'SELECT * FROM "{table}"').fetchall() for table in TABLES if table != "rqfast_5_lane"
+        }
     finally:
         db.rollback()
     [reply] = program.replies(slots)
@@ -109,8 +111,6 @@ def test_a_single_call_leaves_the_same_rows(held, case):
     ("case", "name", "old", "new"),
     [
         ("client behind", "single_step", "max(t,?1)", "?1"),
-        ("usual", "single_step", "busy=?3", "busy=0*?3"),
-        ("usual", "single_end", "busy=0", "busy=1"),
         ("lease taken", "single_held", "locked_by=?2", "1"),
         ("lease taken", "single_ack", "locked_by=?2", "1"),
         ("last messages", "single_ready", "8e15", "0"),
@@ -119,7 +119,7 @@ def test_a_single_call_leaves_the_same_rows(held, case):
         ("head expired", "single_lease", "expires>", "expires>="),
         ("same end of leases", "single_lease", "AND turn=", "AND turn<="),
         ("same end of leases", "single_claimed", " AND g.turn=s.turn", ""),
-        ("legacy message", "single_claimed", "max(priority,0)", "priority"),
+        ("message of harel", "single_claimed", "max(priority,0)", "priority"),
         ("timer due", "single_claimed", "next_timer<=t", "0"),
         ("limit reached", "single_claimed", "again<=t", "0"),
     ],

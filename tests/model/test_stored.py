@@ -23,7 +23,7 @@ from rqfast._core import (
     shortest_program,
 )
 from rqfast.sql import Statements
-from rqfast.sql.objects import required
+from rqfast.sql.objects import REQUIRED
 from rqfast.testing import Clock
 from tests.support.selection import size
 
@@ -39,11 +39,11 @@ def test_histories_that_mix_both_forms():
     counts = sum((drive(STATEMENTS, None, seed, 300, **MIXED) for seed in range(size(5, 30))), Counter())
     seen = ("stored_publish", "stored_ack", "stored_ack_first", "stored_claim_any", "stored_claim_list", "no outcome")
     lone = ("lone_claim", "lone_ack", "lone_ack_claim", "lone_nack", "lone_extend", "unusual")
-    assert all(counts[what] for what in (*seen, *lone, "reply lost", "given up", "ack lost", "plain claim")), counts
+    assert all(counts[what] for what in (*seen, *lone, "reply lost", "given up", "ack lost", "plain publish")), counts
 
 
 class Twins:
-    """A queue with legacy triggers, limits, a history, steps and expiry. Each single call runs in both forms."""
+    """A queue with limits, a history, steps and expiry. Each single call runs in both forms."""
 
     def __init__(self, queue, db, clock, seed):
         self.queue, self.db, self.clock, self.choose = queue, db, clock, random.Random(seed)
@@ -53,8 +53,6 @@ class Twins:
         queue.limit("b/", rate=(2, 10))
         db.execute("PRAGMA synchronous=OFF")
         db.execute(STATEMENTS.queue["lane_open"], ('["twin"]', 0))
-        for text in STATEMENTS.compat.values():
-            db.execute(text)
 
     def step(self):
         choose, queue = self.choose, self.queue
@@ -113,8 +111,8 @@ class Twins:
         try:
             slots = [list(map(list, self.db.execute(text, values))) for text, *values in program.statements(now)]
             # Each request that reads `fresh` sets it first.
-            self.db.execute("UPDATE rqfast_state SET fresh=0")
-            tables = [STATEMENTS.names[one.name] for one in required() if one.kind == "table"]
+            self.db.execute("UPDATE rqfast_5_state SET fresh=0")
+            tables = [STATEMENTS.names[one.name] for one in REQUIRED if one.kind == "table"]
             rows = {table: self.db.execute(f'SELECT * FROM "{table}"').fetchall() for table in tables}
         finally:
             self.db.execute(end)
@@ -143,14 +141,12 @@ def test_both_forms_leave_the_same_rows(tmp_path, seed):
 # Mistakes: the object, old text, new text.
 MUTANTS = {
     "a publish is applied twice": ("publishing_do", "=NEW.number-1", "<=NEW.number"),
-    "a lost reply has the wrong seq": ("publishing_do", '"messages")-1', '"messages")'),
+    "a lost reply has the wrong seq": ("publishing_do", "rqfast_5_messages)-1", "rqfast_5_messages)"),
     "a publish leaves the time": ("publishing_do", "SET t=NEW.t", "SET t=t"),
     "a publish leaves its group blocked": ("publishing_do", ".ready_at>0", ".ready_at<0"),
     "an ack is applied twice": ("acking_do", "=NEW.number-1", "<=NEW.number"),
     "an ack does not test the token": ("acking_do", "locked_by=NEW.token", "1"),
     "a lost ack is not reported": ("acking_do", "'[0]'", "'[]'"),
-    "an ack is taken for a legacy one": ("acking_do", "busy=1", "busy=0"),
-    "legacy workers are taken for ours": ("acking_do", "busy=0", "busy=1"),
     "an empty group stays": ("acking_do", "ready_at=8e15", "0"),
     "a claim with an ack takes no turn": ("acking_do", "+NEW.turns", ""),
     "a group that a limit refuses is leased": ("leasing_do", " AND g.turn=NEW.turn", ""),

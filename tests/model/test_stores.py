@@ -36,7 +36,7 @@ SEEN = (
     "publish", "leases", "empty claim", "run", "ack", "ack lost", "crash", "reply lost", "given up", "bundle",
     "bundle refused", "published before", "claim of some", "duplicate",
 )  # fmt: skip
-SEEN_BESIDE = ("plain publish", "plain claim", "plain ack")
+SEEN_BESIDE = ("plain publish",)
 
 
 def has_seen(counts: Counter[str], *what: str) -> None:
@@ -67,7 +67,7 @@ def node_url(one_node: Cluster) -> Iterator[str]:
 def _emptied(server: Cluster | DevDatabase) -> Iterator[str]:
     def empty() -> None:
         ClusterDatabase(server).drop(None)
-        server.execute_many([['DROP TABLE IF EXISTS "own_messages"']])
+        server.execute_many([['DROP TABLE IF EXISTS "own_rqfast_5_messages"']])
 
     empty()
     yield server.url
@@ -76,7 +76,7 @@ def _emptied(server: Cluster | DevDatabase) -> Iterator[str]:
 
 def test_the_dev_server_does_what_the_oracle_says(dev_server_url: str) -> None:
     with closing(ServerStore(dev_server_url)) as store:
-        counts = drive_on(store, Statements(None), None, 21, ON_A_SERVER, plain=0.4, **BUSY)
+        counts = drive_on(store, Statements(None), None, 21, ON_A_SERVER, plain=0.12, **BUSY)
     has_seen(counts, *SEEN, *SEEN_BESIDE)
 
 
@@ -91,5 +91,5 @@ def test_rqlited_does_what_the_oracle_says_with_stored_procedures(node_url: str)
 @pytest.mark.cluster
 def test_rqlited_does_what_the_oracle_says(node_url: str) -> None:
     with closing(ServerStore(node_url)) as store:
-        counts = drive_on(store, Statements(None), None, 21, ON_A_SERVER, plain=0.4, **BUSY)
+        counts = drive_on(store, Statements(None), None, 21, ON_A_SERVER, plain=0.12, **BUSY)
     has_seen(counts, *SEEN, *SEEN_BESIDE)

@@ -42,7 +42,7 @@ from rqfast._core import (
 )
 from rqfast.arguments.schedules import CATCH_UP, Rule, run_now
 from rqfast.dispatch.claims.timers import DueTimers
-from rqfast.sql import Statements, migrations
+from rqfast.sql import Statements, registry
 
 from .clients import Answer, Client, Lane, NotApplied, Row
 from .judge import OPERATIONS, Judge, has_outcome, place_in_runs
@@ -62,7 +62,7 @@ RUN_COLUMNS = 13
 def _in_order(rows: list[Row]) -> list[Row]:
     """Sort claimed rows. Those of runs lose the column that sorts them, which is a due time if they were read again."""
     if rows and len(rows[0]) == RUN_COLUMNS:
-        return [[*row[:-2], row[-1]] for row in sorted(rows, key=place_in_runs)]
+        return [row[:-1] for row in sorted(rows, key=place_in_runs)]
     return sorted(rows)
 
 
@@ -141,7 +141,7 @@ class World(Judge):
         self._crashes = 0
         self._is_expiring = False
         self.plain = PlainSide(self)
-        self.store.transaction(migrations.upgrade_statements(statements, queue))
+        self.store.transaction(registry.creating(statements, queue))
         self.store.transaction([[f"CREATE TABLE {self.own}(n INT)"]])
         lanes = [lane.name for client in self.clients.values() for lane in client.lanes]
         self.store.transaction([[statements.queue["lane_open"], orjson.dumps(lanes).decode(), 0.0]])

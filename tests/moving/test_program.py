@@ -1,11 +1,10 @@
-"""A user's worker program runs on rqfast with one line replaced, alone and together with the old program."""
-
-from __future__ import annotations
+"""A user's worker program runs on rqfast with one line replaced. The old program ends with an error."""
 
 import os
 import subprocess
 import sys
 from collections import defaultdict
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,7 +13,7 @@ import rqfast
 from bench.reference import Event
 from tests.moving.mixed import MixedQueue
 from tests.support.cluster import wait_until
-from tests.support.plain import first_node
+from tests.support.plain import first_node, open_plain
 from tests.support.script import WARNINGS_ARE_ERRORS
 from tests.support.selection import size
 
@@ -64,50 +63,30 @@ def start(path: Path, url: str, name: str) -> subprocess.Popen[str]:
 
 
 @pytest.mark.normal_run("one node-sync", "dev server-sync")
-def test_the_program_on_rqfast(q: MixedQueue, tmp_path: Path) -> None:
-    run(q, tmp_path, "new")
+def test_the_new_program_does_the_work_and_the_old_one_fails(q: MixedQueue, tmp_path: Path) -> None:
+    with closing(open_plain(q.url, q.colour)) as plain:
+        for n in range(MESSAGES):
+            if n == MESSAGES // 2:
+                view = q.take_over()
+            plain.publish(f"g{n % GROUPS}", Event(n, "fail" if n in FAIL else ""))
+        old, new = (start(program(q.colour, who, tmp_path), first_node(q.url), who) for who in ("old", "new"))
+        with old, new:
+            try:
+                wait_until("all messages to be done", lambda: not view.stats().messages or new.poll(), SECONDS)
+                plain.publish("stop", Event(0, "stop"))
+                (nothing, failure), (lines, errors) = (one.communicate(timeout=SECONDS) for one in (old, new))
+            finally:
+                old.kill()
+                new.kill()
+    assert (old.returncode, nothing) == (1, "") and "no such column" in failure
+    assert (new.returncode, errors) == (0, "")
+    check(lines)
 
 
-def test_the_old_and_the_new_program_together(q: MixedQueue, tmp_path: Path) -> None:
-    run(q, tmp_path, "old", "new")
-
-
-def run(q: MixedQueue, tmp_path: Path, *crew: str) -> None:
-    """Run these programs until all messages are done."""
-    plain = q.open_plain()
-    for n in range(MESSAGES):
-        plain.publish(f"g{n % GROUPS}", Event(n, "fail" if n in FAIL else ""))
-    workers = [start(program(q.colour, who, tmp_path), first_node(q.url), who) for who in crew]
-    try:
-        left = "SELECT count(*) FROM messages"
-        gone = [worker.poll for worker in workers]
-        wait_until(
-            "all messages to be done",
-            lambda: q.sql(left) == [(0,)] or any(poll() is not None for poll in gone),
-            SECONDS,
-        )
-        for who in crew:
-            plain.publish(f"stop {who}", Event(0, "stop"))
-        told = [worker.communicate(timeout=SECONDS) for worker in workers]
-    finally:
-        for worker in workers:
-            worker.kill()
-            worker.communicate()
-    assert [(worker.returncode, errors) for worker, (_, errors) in zip(workers, told, strict=True)] == [(0, "")] * len(
-        crew
-    )
-    check([lines for lines, _ in told])
-    assert q.sql('SELECT count(*) FROM "groups"') == q.sql(left) == [(0,)]
-
-
-def check(outputs: list[str]) -> None:
-    """Each message appears once, and each program kept the group order."""
-    numbers = []
-    for output in outputs:
-        seqs = defaultdict(list)
-        for line in output.splitlines():
-            group, seq, number = line.split()
-            numbers.append(int(number))
-            seqs[group].append(int(seq))
-        assert all(of_group == sorted(of_group) for of_group in seqs.values())
-    assert sorted(numbers) == list(range(MESSAGES))
+def check(output: str) -> None:
+    """Each message appears once, in the order of its group."""
+    numbers = defaultdict(list)
+    for line in output.splitlines():
+        group, _, number = line.split()
+        numbers[group].append(int(number))
+    assert numbers == {f"g{k}": list(range(k, MESSAGES, GROUPS)) for k in range(GROUPS)}

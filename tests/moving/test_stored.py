@@ -1,7 +1,6 @@
 """A database of each released version opens whole. `stored/write.py` shows what is in them."""
 
-from __future__ import annotations
-
+import json
 import sqlite3
 from contextlib import closing
 from datetime import UTC, datetime
@@ -11,8 +10,8 @@ from typing import Any
 import pytest
 
 import rqfast
-from rqfast.sql.objects import CURRENT, Version
-from tests.moving.stored import RELEASED, unpack
+from rqfast.sql.objects import SCHEMA_VERSION
+from tests.moving.stored import RELEASED, Version, unpack
 from tests.moving.stored.read import drain, open_and_drain, sql
 from tests.moving.stored.write import (
     HOUR,
@@ -29,7 +28,14 @@ from tests.moving.stored.write import (
 from tests.support.cluster import Cluster
 from tests.support.command import call
 
-pytestmark = pytest.mark.parametrize("version", RELEASED, ids=str)
+each_version = pytest.mark.parametrize("version", RELEASED, ids=str)
+
+# The version that added a side table, a read of that, and the read that finds the same rows after the upgrade.
+MERGED = [
+    (Version(4, 1), "SELECT seconds FROM rqfast_revised_day_offset", "SELECT day_offset FROM rqfast_5_revised_state"),
+    (Version(4, 1), "SELECT * FROM rqfast_revised_tracebacks", "SELECT seq, traceback FROM rqfast_5_revised_dead"),
+    (Version(4, 5), "SELECT *, 1 FROM rqfast_unfinished_ended", "SELECT prefix, ended FROM rqfast_5_unfinished_limits"),
+]
 
 
 @pytest.fixture
@@ -47,7 +53,7 @@ def open_and_drain_revised(url: str) -> None:
     with rqfast.connect(url, queue=REVISED, create=False, clock=lambda: now) as queue:
         [dead] = queue.dead_letters()
         assert dead.traceback is not None and 'raise ValueError("no such customer")' in dead.traceback
-        assert [worker.name for worker in queue.workers()] == ["writer"]
+        assert queue.workers() == []
         assert drain(queue) == {}
         now += HOUR + 1
         limited = {"limited/running": [(0, 2)], "limited/asked": [(0, 1)], "limited/other": [(0, 1)]}
@@ -100,16 +106,14 @@ def open_and_drain_lone(url: str) -> None:
         assert drain(queue) == {"extended": [(0, 2)]}
 
 
-def versions(file: str) -> set[Version]:
-    return {Version(*row[1:]) for row in sql(file, "SELECT * FROM rqfast_schema")}
+def versions(file: str) -> set[int]:
+    return {version for (version,) in sql(file, "SELECT version FROM rqfast_schema")}
 
 
 @pytest.mark.slow
+@each_version
 def test_an_upgrade_reaches_the_current_version_and_keeps_the_state_of_revision_1(file: str, version: Version) -> None:
     reads = [
-        f"SELECT * FROM rqfast_{REVISED}_day_offset",
-        f"SELECT * FROM rqfast_{REVISED}_tracebacks",
-        f"SELECT * FROM rqfast_{REVISED}_selections",
         f"SELECT seq, retried FROM rqfast_{REVISED}_messages WHERE retried",
         f"SELECT group_id, asked FROM rqfast_{REVISED}_groups WHERE asked",
     ]
@@ -117,20 +121,24 @@ def test_an_upgrade_reaches_the_current_version_and_keeps_the_state_of_revision_
         messages = f"rqfast_{UNFINISHED}_messages"
         [(columns,)] = sql(file, f"SELECT group_concat(name) FROM pragma_table_info('{messages}')")
         crashes = f"SELECT {columns} FROM {messages} WHERE crashes AND started"
-        reads += [f"SELECT * FROM rqfast_{UNFINISHED}_trials" if version == Version(4, 5) else crashes]
-        reads += [f"SELECT * FROM rqfast_{UNFINISHED}_{table}" for table in ("imports", "followers", "ended")]
+        reads += [crashes] if version > Version(4, 5) else []
+        reads += [f"SELECT * FROM rqfast_{UNFINISHED}_imports"]
+        reads += [f"SELECT head, group_id, token, until, seqs FROM rqfast_{UNFINISHED}_followers"]
     if version >= Version(4, 9):
         reads += [f"SELECT seq, expires, reason, moved_to FROM rqfast_{MOVED}_history"]
     before = {read: sql(file, read) for read in reads if version >= Version(4, 1)}
-    assert all(before.values()) and versions(file) == {version}
-    assert call("schema", "upgrade", "--url", file).ok
-    assert versions(file) == {CURRENT}
-    assert {read: sql(file, read) for read in before} == before
+    merged = {new: sql(file, old) for since, old, new in MERGED if version >= since}
+    assert all(before.values()) and all(merged.values()) and versions(file) == {version.number}
+    assert call("schema", "upgrade", "--url", file, "--yes").ok
+    assert versions(file) == {SCHEMA_VERSION}
+    assert {read: sql(file, read.replace("rqfast_", "rqfast_5_")) for read in before} == before
+    assert {read: sql(file, read) for read in merged} == merged
     assert call("verify", "--url", file).ok
 
 
+@each_version
 def test_a_file_is_opened_and_drained(file: str, version: Version) -> None:
-    assert versions(file) == {version}
+    assert versions(file) == {version.number}
     for name in QUEUES:
         open_and_drain(file, name, version.number)
     if version >= Version(4, 1):
@@ -141,19 +149,22 @@ def test_a_file_is_opened_and_drained(file: str, version: Version) -> None:
         open_and_replay_moved(file)
         open_and_drain_lone(file)
     assert sql(file, "SELECT * FROM rqfast_paused") == [("mail",)]
-    assert versions(file) == {CURRENT}
+    assert versions(file) == {SCHEMA_VERSION}
     assert call("verify", "--url", file).ok
 
 
 @pytest.mark.cluster("one node")
-def test_a_server_is_checked_opened_and_drained(file: str, version: Version) -> None:
+@each_version
+def test_a_server_is_upgraded_opened_and_drained(file: str, version: Version) -> None:
     with Cluster(1) as cluster:
         status, body = cluster.nodes[0].request("POST", "/db/load", Path(file).read_bytes())
         assert status == 200, body
-        assert call("verify", "--url", cluster.url).ok
-        if version.number < 4:
-            assert [queue["messages"] for queue in call("queues", "--url", cluster.url, "--json").ok.json] == [14, 14]
+        for name in QUEUES:
+            with pytest.raises(rqfast.SchemaError, match="run `rqfast schema upgrade`"):
+                rqfast.connect(cluster.url, queue=name)
         assert cluster.query("SELECT DISTINCT version FROM rqfast_schema") == [(version.number,)]
+        assert call("schema", "upgrade", "--url", cluster.url, "--yes").ok
+        assert call("verify", "--url", cluster.url).ok
         for name in QUEUES:
             open_and_drain(cluster.url, name, version.number)
         if version >= Version(4, 1):
@@ -167,41 +178,34 @@ def test_a_server_is_checked_opened_and_drained(file: str, version: Version) -> 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", ["verify", "verify --repair", "schema check", "schema check -q orders"])
-def test_sound_tables_pass_the_checks_and_stay_as_they_are(file: str, command: str) -> None:
+@each_version
+def test_commands_that_only_read_refuse_old_tables_and_name_the_upgrade(file):
     before = dump(file)
-    assert call(*command.split(), "--url", file).ok
+    for command in (
+        "verify", "verify --repair", "schema check", "schema check -q orders", "stats", "queues", "groups", "peek a",
+        "find a", "history", "workers", "limits", "imports list", "schedules list", "dead list",
+        "dead errors", "dead show 1",
+    ):  # fmt: skip
+        done = call(*command.split(), "--url", file)
+        assert done.status != 0 and "rqfast schema upgrade" in " ".join((done.out + done.err).split()), command
     assert dump(file) == before
 
 
 @pytest.mark.slow
-def test_damage_is_repaired_without_an_upgrade(file: str) -> None:
-    before = dump(file)
+@each_version
+def test_an_upgrade_replaces_damaged_indexes_and_leaves_nothing_old(file):
+    kept = {name for (name,) in sql(file, "SELECT name FROM sqlite_master WHERE name='rqfast_database'")}
+    # If the pure-Python transport has created the default queue, its publishers continue.
+    if sql(file, "SELECT 1 FROM sqlite_master WHERE sql GLOB 'CREATE TABLE messages(*'"):
+        kept |= {"messages", "groups"}
     sql(file, "DROP INDEX rqfast_g_pri")
-    sql(file, "UPDATE groups SET ready_at=4e9 WHERE group_id='ranked'")
-    assert call("schema", "check", "--url", file).status == 1
-    [report] = call("verify", "--url", file, "--json").json
-    assert [found["subject"] for found in report["findings"]] == ["rqfast_g_pri", "ranked"]
-    assert call("verify", "--repair", "--url", file).ok
-    assert sorted(dump(file)) == sorted(before)
+    assert call("schema", "upgrade", "--url", file, "--yes").ok
+    assert call("verify", "--url", file).ok
+    others = sql(file, "SELECT name FROM sqlite_master WHERE name NOT GLOB '*rqfast_5_*'")
+    assert {name for (name,) in others} == {"rqfast_paused", "rqfast_schema", "sqlite_sequence"} | kept
 
 
-@pytest.mark.slow
-def test_counting_messages_leaves_the_version_and_gives_the_same_figures(file: str, version: Version) -> None:
-    def counted() -> list[dict[str, Any]]:
-        found = call("queues", "--url", file, "--json").ok.json + call("stats", "--url", file, "--json").ok.json
-        return [{key: value is None if key.endswith("_age") else value for key, value in one.items()} for one in found]
-
-    # Whatever the date is, the default queue has groups in every state. The other one stays paused.
-    sql(file, "UPDATE rqfast_state SET paused=0")
-    sql(file, f"UPDATE messages SET lock_expiry=lock_expiry*2, due=iif(due>{WRITTEN_AT + 60},due*2,due)")
-    before = counted()
-    assert all(before[0][state] for state in ("ready", "running", "retrying", "delayed", "paused", "dead")), before
-    assert sql(file, "SELECT DISTINCT version FROM rqfast_schema") == [(version.number,)]
-    assert call("schema", "upgrade", "--url", file).ok
-    assert counted() == before
-
-
+@each_version
 def test_an_old_history_can_be_replayed(file, version, caplog):
     period = {"since": datetime.fromtimestamp(0, UTC), "until": datetime.fromtimestamp(WRITTEN_AT + HOUR, UTC)}
     with rqfast.connect(file, queue="orders", create=False, clock=lambda: WRITTEN_AT) as queue:
@@ -218,3 +222,114 @@ def test_an_old_history_can_be_replayed(file, version, caplog):
             queue.ack(queue.claim(group_id="replayed"))
             assert queue.replay("replayed", **PERIOD) == 0
     assert call("verify", "--url", file).ok
+
+
+def since(first: Version) -> pytest.MarkDecorator:
+    """Run a test with the first version that has something, and with the last one."""
+    return pytest.mark.parametrize("version", [first, RELEASED[-1]], ids=str)
+
+
+def change(file: str, text: str, *values: object) -> None:
+    with closing(sqlite3.connect(file, isolation_level=None)) as db:
+        assert db.execute(text, values).rowcount
+
+
+def subscriptions(file: str, queue: str) -> dict[str, tuple[Any, ...]]:
+    rows = call("subscriptions", "--url", file, "-q", queue, "--json").ok.json
+    return {one["name"]: (one["serves"], one["workers"], one["backlog"]) for one in rows}
+
+
+@since(Version(4))
+def test_a_worker_that_has_reported_only_texts_leaves_its_subscriptions(file: str) -> None:
+    serves = [
+        "a (groups 'x'..)", "b (groups 'x1', \"'\")", "c (every group)", "d (groups 'a', 'b', 'c', ..)",
+        "e (every group of table jobs)", "overdue handler a (every group)",
+    ]  # fmt: skip
+    change(file, "INSERT INTO rqfast_orders_workers VALUES('old',?,?,?)", 0, 4e9, json.dumps({"serves": serves}))
+    with rqfast.connect(file, queue="orders") as queue:
+        queue.publish_many((group, 1) for group in ("x1", "x2", "y"))
+        backlogs = {"a": 2, "b": 1, "c": queue.stats().messages, "d": None, "e": None}
+    found = subscriptions(file, "orders")
+    assert {name: one[1:] for name, one in found.items() if name != "mail"} == {n: (0, b) for n, b in backlogs.items()}
+
+
+@since(Version(4, 1))
+def test_a_pause_finds_the_exact_groups_of_an_old_worker(file: str) -> None:
+    about = json.dumps({"serves": ["rows (every group of table jobs)", "fail (groups 'a', 'b', 'c', ..)"]})
+    change(file, "UPDATE rqfast_revised_workers SET about=?, seen_at=seen_at+1000", about)
+    change(file, "UPDATE rqfast_revised_selections SET filters=?, seen_at=seen_at+1000", '[[["a","b","c","d"],null,2]]')
+    change(file, "INSERT INTO rqfast_paused(subscription) VALUES('fail')")
+    with rqfast.connect(file, queue=REVISED, clock=lambda: WRITTEN_AT) as queue:
+        for group, priority in (("a", 1), ("d", 2), ("e", 2)):
+            queue.publish(group, 0, priority=priority)
+        assert [one.group_id for one in queue.groups(state="paused")] == ["d"]
+
+
+@since(Version(4, 7))
+def test_a_pause_finds_the_groups_of_an_old_report(file: str) -> None:
+    with rqfast.connect(file, clock=lambda: WRITTEN_AT) as queue:
+        queue.resume()
+        queue.publish("mail", 0)
+        assert {one.group_id for one in queue.groups(state="paused")} == {"mail", "paused"}
+
+
+@since(Version(4))
+def test_the_runs_of_a_schedule_keep_their_options(file: str) -> None:
+    rules = {
+        "report": [7200, None, 'last {"priority":3,"expires":0.5}', "shop"],
+        "paused": ["0 2 * * *", "Europe/Madrid", "all", None],
+    }
+    for name, rule in rules.items():
+        change(file, "UPDATE rqfast_orders_schedules SET rule=? WHERE name=?", json.dumps(rule), name)
+    with rqfast.connect(file, queue="orders", clock=lambda: WRITTEN_AT) as queue:
+        assert [(one.when, one.catch_up, one.worker) for one in queue.schedules()] == [
+            ("0 2 * * * Europe/Madrid", "all", None),
+            ("every 2:00:00", "last", "shop"),
+        ]
+        assert queue.run_schedule("report") and queue.run_schedule("paused")
+        [run], [plain] = queue.peek("scheduled"), queue.peek("not scheduled")
+        assert (run.priority, run.expires_at, plain.priority, plain.expires_at) == (3, WRITTEN_AT + 0.5, 0, None)
+
+
+@since(Version(3))
+def test_a_history_without_a_start_begins_with_its_first_row(file: str, version: Version) -> None:
+    change(file, "UPDATE rqfast_orders_history SET done_at=done_at-60")
+    if version == RELEASED[-1]:
+        change(file, "UPDATE rqfast_orders_state SET kept_since=NULL")
+    first = sql(file, "SELECT min(done_at) FROM rqfast_orders_history")
+    rqfast.connect(file, queue="orders", clock=lambda: WRITTEN_AT).close()
+    assert sql(file, "SELECT kept_since FROM rqfast_5_orders_state") == first
+
+
+@since(Version(4))
+def test_an_overdue_message_without_its_expiry_is_not_replayed(file: str) -> None:
+    change(file, "UPDATE rqfast_orders_messages SET expires=32e9, attempts=1 WHERE group_id='ranked'")
+    with rqfast.connect(file, queue="orders", clock=lambda: WRITTEN_AT + 1) as queue:
+        queue.resume()
+        queue.ack(queue.claim(group_id="ranked"))
+        [handled] = queue.history("ranked")
+        assert handled.expires_at == pytest.approx(WRITTEN_AT, abs=0.01)
+        assert queue.replay("ranked", **PERIOD) == 0
+
+
+@since(Version(4, 6))
+@pytest.mark.parametrize(("started", "kept"), [(0, 0), (2, None), (3, 3)])
+def test_a_start_that_a_retry_has_ended_is_cleared(file: str, started: int, kept: int | None) -> None:
+    change(file, "UPDATE rqfast_unfinished_messages SET retried=2, started=? WHERE group_id='crashing'", started)
+    rqfast.connect(file, queue=UNFINISHED, clock=lambda: WRITTEN_AT).close()
+    assert sql(file, "SELECT started FROM rqfast_5_unfinished_messages WHERE group_id='crashing'") == [(kept,)]
+
+
+@since(Version(4, 5))
+def test_a_limit_that_was_set_again_during_its_removal_holds_and_moves(file: str) -> None:
+    change(file, "INSERT INTO rqfast_unfinished_limits(prefix,upto,running) VALUES('freed/','freed0',500)")
+    change(file, "INSERT INTO rqfast_unfinished_limit_counts(prefix) VALUES('freed/')")
+    change(file, "INSERT INTO rqfast_unfinished_limit_sizes VALUES(6)")
+    with rqfast.connect(file, queue=UNFINISHED, clock=lambda: WRITTEN_AT) as queue:
+        assert call("verify", "--url", file).ok
+        freed = 0
+        while leases := queue.claim_many(limit=1000) or queue.claim_many(limit=1000):
+            assert len(leases) <= 500
+            freed += len(leases)
+            queue.ack_many(leases)
+        assert freed == WAITING_GROUPS

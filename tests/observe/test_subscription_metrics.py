@@ -33,7 +33,7 @@ def test_a_subscription_is_known_for_a_week(tmp_path):
             assert scrape(queue) == expected
             queue.publish("other", 1)
         with rqfast.connect(url, clock=clock) as queue:  # Opening prunes, as of the last write.
-            assert rqfast.Database(queue).query("SELECT count(*) FROM rqfast_reports") == [[rows]]
+            assert rqfast.Database(queue).query("SELECT count(*) FROM rqfast_5_reports") == [[rows]]
         clock.advance(3 * DAY + 1)
 
 
@@ -79,4 +79,4 @@ def test_a_pause_outlasts_the_reports_of_a_week(tmp_path):
         with reporting(url, queue, {"billing": {"prefix": "b"}}, clock=clock) as worker:
             worker.resume("billing")
         report(url, queue, {"search": {"prefix": "s"}}, clock=clock)
-        assert rqfast.Database(queue).query("SELECT count(*) FROM rqfast_reports") == [[2]]
+        assert rqfast.Database(queue).query("SELECT count(*) FROM rqfast_5_reports") == [[2]]

@@ -47,7 +47,7 @@ class Site:
 
     def refuse_poison(self):
         """Let the database refuse each message whose event contains "poison"."""
-        table = f"rqfast_{self.queue}_messages"
+        table = f"rqfast_5_{self.queue}_messages"
         trigger = (
             f"CREATE TRIGGER IF NOT EXISTS {table}_poison BEFORE INSERT ON {table} WHEN NEW.event LIKE '%poison%' "
             "BEGIN SELECT raise(ABORT,'poisoned'); END"

@@ -41,7 +41,7 @@ class History:
     def __init__(self, site, records):
         self.records = records
         rows = rqfast.Database(site.observer).query(
-            f"SELECT group_id,event,seq FROM rqfast_{site.queue}_messages ORDER BY seq"
+            f"SELECT group_id,event,seq FROM rqfast_5_{site.queue}_messages ORDER BY seq"
         )
         self.groups = defaultdict(list)
         for group, event, _ in rows:

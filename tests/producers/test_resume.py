@@ -104,7 +104,7 @@ def test_requests_that_are_sorted_by_group_keep_the_position_and_the_ids(site, c
     queue = connect()
     seqs = [*queue.publish_many(many[:6000], resume="a"), *queue.publish_many(many, resume="a")]
     assert rule.hits and seqs != sorted(seqs)
-    stored = rqfast.Database(site.observer).query(f"SELECT seq,group_id,event FROM rqfast_{site.queue}_messages")
+    stored = rqfast.Database(site.observer).query(f"SELECT seq,group_id,event FROM rqfast_5_{site.queue}_messages")
     expected = [(seq, group, f'"{event}"') for seq, (group, event) in zip(seqs, many, strict=True)]
     assert sorted(map(tuple, stored)) == sorted(expected)
     assert all(seqs[n] < seqs[n + 450] for n in range(9000 - 450))
@@ -157,7 +157,7 @@ def test_the_stored_digest_never_changes(tmp_path):
     full = Message("ü", [1], 2, rank=-1, delay=1.5, headers={"a": 1}, dedup_id="d", key="k", expires=60)
     with rqfast.connect(tmp_path / "q.db") as queue:
         queue.publish_many([("g", {"n": 1}), full], resume="a")
-        assert rqfast.Database(queue).query("SELECT stored,digest FROM rqfast_imports") == [[2, "7209f35222de6238"]]
+        assert rqfast.Database(queue).query("SELECT stored,digest FROM rqfast_5_imports") == [[2, "7209f35222de6238"]]
 
 
 def test_what_differs_in_each_run_is_no_change(site, connect):

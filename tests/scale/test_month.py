@@ -37,22 +37,17 @@ MAX_ROWS = {
     "lane": 2 * 3 * (CLIENTS + 5),  # Two days of clients, which have three lanes on rqlite.
     "dedup": IMPORT_ROWS + 100,
     "dead": 3,
-    "tracebacks": 3,
     "history": 2 * (IMPORT_ROWS + 500),
     "workers": 4,
-    "selections": 4,
     "reports": 1,
     "schedules": 1,
-    "day_offset": 0,  # Only a correction of the wall clock adds its one row.
     "limits": TENANTS + 1,
     "limit_counts": TENANTS + 1,
     "limit_sizes": 2,
     "limit_claims": 3 * TENANTS + 50,
-    "ended": 0,
     "steps": 3,
     "imports": 7,
     "crashed": 0,  # Only a row of a user table that is removed after a crash leaves one.
-    "trials": 0,  # Only a crash during a last attempt leaves a row. tests/contract/test_pruning.py has one.
     "replayed": 0,  # Only a replay leaves rows. tests/contract/test_replay.py has them pruned.
     "followers": 1,
 }
@@ -162,9 +157,11 @@ class Shop:
                 await client.stats()
         # This is all that a worker leaves behind when it is killed.
         insert, now = "INSERT INTO {} VALUES(?,{})".format, self.clock.now
-        about = '{"name":"w","version":null,"serves":[],"handled":0,"failed":0,"mean_seconds":null}'
+        about = (
+            '{"name":"w","version":null,"subscriptions":[],"handled":0,"failed":0,"mean_seconds":null,'
+            '"overdue":[],"modules":{}}'
+        )
         await asyncio.to_thread(self.q.execute, insert(self.q.table("workers"), "?,?,?"), f"w{day}", now, now, about)
-        await asyncio.to_thread(self.q.execute, insert(self.q.table("selections"), "?,'[]'"), f"w{day}", now)
 
     async def drain(self):
         give_up = time.monotonic() + 120

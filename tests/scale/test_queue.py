@@ -208,7 +208,7 @@ def test_opening_does_not_read_the_lanes_of_all_recent_clients(queues: Queues) -
     def clients(queue: Queue, size: int) -> None:
         numbers = f"WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n+1 FROM c WHERE n<{size})"
         # No random name comes after these, so each opening reads the same number of rows.
-        Database(queue).execute(f"INSERT INTO rqfast_lane(lane,n,at) {numbers} SELECT 'z'||n,0,2e9 FROM c")
+        Database(queue).execute(f"INSERT INTO rqfast_5_lane(lane,n,at) {numbers} SELECT 'z'||n,0,2e9 FROM c")
 
     def opening(queue: Queue, counted: Counted, clock: Clock) -> None:
         inside: Any = queue

@@ -22,7 +22,6 @@ from rqfast._core import Request, encode_request
 from rqfast.backends.hub.address import is_trusted, peer_user
 from rqfast.backends.hub.client import read_status
 from rqfast.backends.hub.frames import MAX_REQUEST, PROTOCOL, FrameReader, frame
-from rqfast.sql.migrations import SCHEMA_VERSION
 from tests.support.cluster import wait_until
 from tests.support.hub import HubInThread
 
@@ -72,7 +71,7 @@ def hello(url: str, queue: str | None = None) -> dict[str, Any]:
     """Return the introduction of a client."""
     found = os.stat(url)
     database = f"{found.st_dev}:{found.st_ino}"
-    return {"protocol": PROTOCOL, "queue": queue, "database": database, "tables": SCHEMA_VERSION}
+    return {"protocol": PROTOCOL, "queue": queue, "database": database}
 
 
 def request(lane: str, number: int, **fields: Any) -> list[Any]:
@@ -196,7 +195,7 @@ def test_a_bad_message_ends_only_its_connection(tmp_path: Path, message: bytes) 
         "PRAGMA query_only=1",
         "EXPLAIN PRAGMA query_only=1",
         "ATTACH ':memory:' AS other",
-        "CREATE TEMP TRIGGER t AFTER INSERT ON main.messages BEGIN DELETE FROM messages; END",
+        "CREATE TEMP TRIGGER t AFTER INSERT ON main.messages BEGIN DELETE FROM rqfast_5_messages; END",
         "CREATE TABLE temp.messages(seq)",
         "SELECT 1; PRAGMA query_only=1",
     ],
@@ -236,7 +235,7 @@ def test_a_lane_belongs_to_its_first_client(tmp_path: Path) -> None:
     with HubInThread(url) as hub, rqfast.connect(url, hub=hub.address) as victim, RawClient(hub) as client:
         assert victim.publish("g", 1) == 1
         with closing(sqlite3.connect(url)) as database:
-            lanes = database.execute("SELECT lane FROM rqfast_lane WHERE n=1").fetchall()
+            lanes = database.execute("SELECT lane FROM rqfast_5_lane WHERE n=1").fetchall()
         assert client.ask(hello(url)) == {"welcome": True}
         for (lane,) in lanes:
             assert client.ask(request(lane, 2, publishes=[["g", "2"]], groups=[["g", 0]])) == [lane, 2]
@@ -277,7 +276,7 @@ def test_a_request_that_causes_an_unexpected_error_fails_alone(tmp_path: Path) -
     url = str(tmp_path / "queue.db")
     rqfast.connect(url, hub=False).close()
     with closing(sqlite3.connect(url)) as database, database:
-        database.executemany("INSERT INTO rqfast_lane(lane,n,at) VALUES(?,0,9e9)", [("good",), ("bad",)])
+        database.executemany("INSERT INTO rqfast_5_lane(lane,n,at) VALUES(?,0,9e9)", [("good",), ("bad",)])
     with HubInThread(url) as hub, RawClient(hub) as client:
         assert client.ask(hello(url)) == {"welcome": True}
         # They arrive together, so they share a transaction.

@@ -18,8 +18,9 @@ import rqfast
 from rqfast.inbox.columns import Column, Group, Header, Id, LockedUntil, Payload
 from rqfast.inbox.statements import RETRY_LATER, InboxStatements, Indexes, TableInfo, insert, required_indexes
 from rqfast.inbox.table import Address, Inbox
-from rqfast.sql import Statements, migrations
+from rqfast.sql import Statements, registry
 from rqfast.sql.names import quote
+from rqfast.sql.paused_subscriptions import PAUSED
 from tests.support.devserver import DevServer
 from tests.support.ports import NOWHERE
 from tests.support.proxy import Proxy
@@ -33,10 +34,12 @@ SQL = re.compile(
 
 # All places that compose SQL, with everything they insert. Other tests check the output of inbox/statements.py.
 COMPOSED: dict[str, set[str]] = {
-    "sql/harel.py": {"quote(_table(prefix))"},  # the quoted name of an existing table
+    "sql/harel.py": {"quote(table)"},  # the quoted name of an existing table
+    # The name of a table of the queue, and the quoted columns of an old one.
+    "migrations/old_tables.py": {"table", "','.join(names)", "',OLD.'.join(names)"},
     # The user's own checked query, and constants for each of its columns.
     "sql/exact_rows.py": {"query", "query[:at]", "query[at:]", "_ROWS", "names", "values", "texts"},
-    "sql/task_results.py": {"quote(messages)"},
+    "sql/task_results.py": {"messages"},  # the name of the queue's table
     "devserver/clock.py": {"name", "','.join('?' * len(given))"},  # one of its own functions
     "devserver/database.py": {"synchronous"},  # OFF or NORMAL
     # One of a fixed list, and integers.
@@ -51,7 +54,7 @@ COMPOSED: dict[str, set[str]] = {
     "backends/sqlite/connection.py": {"int(milliseconds)"},
     "maintenance/file_backup.py": {"_page_size(db)"},  # an integer
     "soak/effects.py": {"self._name"},  # a fixed text and a number
-    "sql/definitions.py": {"statements.opening['object_missing']", "needed"},  # our own SQL with quoted names
+    "sql/catalog.py": {"statements.opening['object_missing']", "one.declared.needed_if"},  # our own SQL
 }
 BY_WHAT_IT_MAKES = "inbox/statements.py"
 
@@ -110,29 +113,28 @@ def test_the_core_has_no_sql_of_its_own() -> None:
 
 def sections(queue: str | None) -> dict[str, str]:
     statements = Statements(queue)
-    parts = ("queue", "operate", "schema", "table", "opening", "verify", "compat", "drop_compat")
+    parts = ("queue", "operate", "schema", "table", "opening", "verify")
     made = {f"{part} {name}": text for part in parts for name, text in getattr(statements, part).items()}
-    creating = migrations.upgrade_statements(statements, queue)
+    creating = registry.creating(statements, queue)
     return made | {f"creating {number}": str(text) for number, (text, *_) in enumerate(creating)}
 
 
 @pytest.mark.slow
-def test_of_a_queue_only_its_quoted_names_stand_in_its_statements() -> None:
+def test_of_a_queue_only_its_names_stand_in_its_statements() -> None:
     one, other = "one", "zwei_2"
     texts, others = sections(one), sections(other)
     assert texts.keys() == others.keys() and len(texts) > 150
     for name, text in texts.items():
         names = sorted(Statements(one).names.values(), key=len, reverse=True)
         for real in names:
-            short = real.replace(f"rqfast_{one}_", f"rqfast_{other}_").replace(f"_{one}_", f"_{other}_")
-            # Names are quoted as identifiers, and as text in queries on SQLite's list of tables.
-            text = text.replace(f'"{real}"', f'"{short}"').replace(f"'{real}'", f"'{short}'")
+            short = real.replace(f"rqfast_5_{one}_", f"rqfast_5_{other}_").replace(f"_{one}_", f"_{other}_")
+            text = re.sub(rf"\b{re.escape(real)}(?!\w)", short, text)
         assert text == others[name], name
 
 
 HOSTILE = [
     'a"b', "a'b", "a;b", "a b", "a--b", "a/*b", "a)b", "a\nb", "a\0b", "a`b", "[a]", "a.b", "ä", "", " ", "1a",
-    'x" OR "1"="1', "x'); DROP TABLE messages; --", "main.messages", "a\u2028b", "\uff41", "a" * 200,
+    'x" OR "1"="1', "x'); DROP TABLE rqfast_5_messages; --", "main.messages", "a\u2028b", "\uff41", "a" * 200,
 ]  # fmt: skip
 
 
@@ -261,7 +263,7 @@ def test_a_quoted_name_is_one_name(name: str) -> None:
 # -- requests -------------------------------------------------------------------------------------------------
 
 MARK = "zq7"
-BAD = f"{MARK}'); DROP TABLE messages; --\"{MARK}"
+BAD = f"{MARK}'); DROP TABLE rqfast_5_messages; --\"{MARK}"
 
 
 def use_all(queue: rqfast.Transport[Any]) -> None:
@@ -298,7 +300,7 @@ def use_all(queue: rqfast.Transport[Any]) -> None:
 
 def known(queue: str) -> set[str]:
     texts = set(sections(queue).values())
-    return texts | {"INSERT INTO own VALUES(?)", "UPDATE own SET a=?", "SELECT 1"}
+    return texts | {"INSERT INTO own VALUES(?)", "UPDATE own SET a=?", "SELECT 1", PAUSED}
 
 
 def test_over_http_each_text_is_one_of_the_list(dev_server: DevServer) -> None:

@@ -22,7 +22,7 @@ async def handle_all(path):
     @worker.subscriber()
     async def handle(event):
         await asyncio.sleep(0.08)
-        held.extend(database.execute("SELECT count(locked_by) FROM messages").fetchone())
+        held.extend(database.execute("SELECT count(locked_by) FROM rqfast_5_messages").fetchone())
 
     return (await worker.serve(burst=True)).acked, max(held)
 

@@ -14,6 +14,7 @@ from math import inf
 
 import rqfast
 from rqfast import Ack, Context, Message, Retry
+from rqfast.sql.names import table_names
 from tests.simulation.scenarios import ON_ERROR, RETRY_SECONDS, Job
 from tests.support.machine import EPOCH, REQUEST_TIMEOUT, Loop, Machine
 
@@ -22,17 +23,19 @@ RESTART_SECONDS, BURST_PAUSE = 1, 40
 # A broken message works after this many calls, so that a simulation also ends if good messages are stuck.
 MAX_BROKEN_CALLS = 200
 
-TABLES = """
+# Earlier releases run here too, and they have other names.
+MESSAGES, STATE, FOLLOWING = map(table_names(None).get, ("messages", "state", "following"))
+TABLES = f"""
 CREATE TABLE effects(seq INT);
 CREATE TABLE claims(seq INT, at REAL);
 CREATE TABLE ends(seq INT, at REAL);
-CREATE TRIGGER note_claim AFTER UPDATE OF attempts ON messages WHEN NEW.attempts>OLD.attempts
-BEGIN INSERT INTO claims SELECT NEW.seq, t FROM rqfast_state; END;
-CREATE TRIGGER note_end AFTER DELETE ON messages BEGIN INSERT INTO ends SELECT OLD.seq, t FROM rqfast_state; END;
+CREATE TRIGGER note_claim AFTER UPDATE OF attempts ON {MESSAGES} WHEN NEW.attempts>OLD.attempts
+BEGIN INSERT INTO claims SELECT NEW.seq, t FROM {STATE}; END;
+CREATE TRIGGER note_end AFTER DELETE ON {MESSAGES} BEGIN INSERT INTO ends SELECT OLD.seq, t FROM {STATE}; END;
 """
-LEASED = """
-SELECT * FROM messages WHERE locked_by GLOB :token
-UNION SELECT * FROM messages WHERE seq IN (SELECT seq FROM rqfast_following WHERE is_held AND token GLOB :token)
+LEASED = f"""
+SELECT * FROM {MESSAGES} WHERE locked_by GLOB :token
+UNION SELECT * FROM {MESSAGES} WHERE seq IN (SELECT seq FROM {FOLLOWING} WHERE is_held AND token GLOB :token)
 """
 
 
@@ -125,7 +128,7 @@ class World:
         for _ in range(scenario.processes):
             machine.at(0, self._start)
         machine.run_until(scenario.jobs[-1].at + 1)
-        while machine.now < scenario.max_seconds and read("SELECT 1 FROM messages LIMIT 1").fetchall():
+        while machine.now < scenario.max_seconds and read(f"SELECT 1 FROM {MESSAGES} LIMIT 1").fetchall():
             machine.run_until(machine.now + 5)
         for seq, at in read("SELECT * FROM ends"):
             self.records[seq].ended = at - EPOCH
@@ -276,7 +279,7 @@ class World:
         if not any(record.job.is_broken and len(record.calls) < MAX_BROKEN_CALLS for record in call.attempts):
             return False
         good = (one for one in self.records.values() if one.job.service is call.service and one.job.is_good)
-        return any(self._db.execute("SELECT 1 FROM messages WHERE seq=?", [one.seq]).fetchall() for one in good)
+        return any(self._db.execute(f"SELECT 1 FROM {MESSAGES} WHERE seq=?", [one.seq]).fetchall() for one in good)
 
     def _outcome(self, call):
         call.ended = self.machine.now

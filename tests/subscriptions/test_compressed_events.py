@@ -144,5 +144,5 @@ def test_a_damaged_size_leaves_no_gap_in_a_run(tmp_path, damaged):
     with rqfast.connect(tmp_path / "q.db") as queue, closing(sqlite3.connect(tmp_path / "q.db")) as connection:
         ids = queue.publish_many(("g", n) for n in range(3))
         with connection:
-            connection.execute("UPDATE messages SET event=? WHERE seq=?", (damaged, ids[1]))
+            connection.execute("UPDATE rqfast_5_messages SET event=? WHERE seq=?", (damaged, ids[1]))
         assert [lease.seq for lease in queue.claim_run("w", 30, 10)] == list(ids)

@@ -49,7 +49,11 @@ PRINTED = {
     "fan_in": ["5,000 readings of 1,000 customers, 1,000 of them in order"],
     "pipeline": ["published 5000 new rows", "the table has 5000 orders"],
     "shop": ["10 orders are done"],
-    "moving_over": ["200 messages, each once: True; 8 groups in order", "all three took part: True"],
+    "moving_over": [
+        "the old worker is locked out: True",
+        "the old publisher is locked out: True",
+        "160 messages, each once: True; 8 groups in order",
+    ],
 }
 
 
@@ -151,7 +155,7 @@ def test_the_outbox_is_killed_at_every_step(database: Database, tmp_path: Path) 
     for orders in kill_at_each("outbox", database, tmp_path):
         placed = numbers(database, "SELECT number FROM orders")
         shipped = numbers(database, "SELECT number FROM shipments")
-        published = numbers(database, "SELECT event ->> 'number' FROM messages")
+        published = numbers(database, "SELECT event ->> 'number' FROM rqfast_5_messages")
         assert set(placed) <= set(range(1, orders + 1))
         # Each order is either shipped or still has its event.
         assert sorted(placed) == sorted(shipped + published)
@@ -167,7 +171,7 @@ def test_the_chain_is_killed_at_every_step(database: Database, tmp_path: Path) -
         started = numbers(database, "SELECT number FROM started")
         done = database.sql("SELECT number, step FROM steps", ())
         assert [one for one, times in Counter(done).items() if times > 1] == []
-        left = {number: group for group, number in split(database.sql("SELECT group_id FROM messages", ()))}
+        left = {number: group for group, number in split(database.sql("SELECT group_id FROM rqfast_5_messages", ()))}
         for number in started:
             reached = [step for step in order if (number, step) in done]
             assert reached == list(order[: len(reached)])
@@ -191,7 +195,7 @@ def test_an_order_with_steps_is_killed_at_every_step(database: Database, tmp_pat
         )
         assert invoices == [(number, f"order-{number}", f"order-{number}") for number, _, _ in invoices]
     assert [number for number, _, _ in invoices] == list(range(1, orders + 1))
-    assert database.sql("SELECT * FROM rqfast_steps", ()) == []
+    assert database.sql("SELECT * FROM rqfast_5_steps", ()) == []
 
 
 @pytest.mark.timeout(600)

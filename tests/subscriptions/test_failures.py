@@ -486,7 +486,7 @@ def test_a_dead_letter_in_another_group_keeps_its_key(place: Place) -> None:
 
 def made_table(place: Place) -> str:
     """A user table."""
-    name = f"rqfast_{place.queue}_own"  # dropped with the queue
+    name = f"rqfast_5_{place.queue}_own"  # dropped with the queue
     place.execute(f"CREATE TABLE {name}(id INTEGER PRIMARY KEY, what TEXT NOT NULL UNIQUE)")
     return name
 

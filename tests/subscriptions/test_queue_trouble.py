@@ -173,9 +173,9 @@ def test_a_restore_removes_what_a_line_has_created(url, tmp_path, client):
 def without_groups(path):
     with closing(sqlite3.connect(path, isolation_level=None)) as db:
         db.execute("PRAGMA legacy_alter_table=ON")
-        db.execute("ALTER TABLE groups RENAME TO away")
+        db.execute("ALTER TABLE rqfast_5_groups RENAME TO away")
         yield
-        db.execute("ALTER TABLE away RENAME TO groups")
+        db.execute("ALTER TABLE away RENAME TO rqfast_5_groups")
 
 
 def test_a_worker_outlasts_tables_that_are_missing_for_a_moment(tmp_path, caplog):

@@ -84,7 +84,7 @@ async def test_a_finished_step_is_not_repeated() -> None:
         first, second = test.handled
         assert dict(first.steps) == {"charge": ["charge", 1]}
         assert dict(second.steps) == {"charge": ["charge", 1], "ship": ["ship", 2], "invoice": ["invoice", 3]}
-        assert await test.database.query("SELECT count(*) FROM rqfast_steps") == [[0]]
+        assert await test.database.query("SELECT count(*) FROM rqfast_5_steps") == [[0]]
 
 
 def test_a_plain_handler_runs_its_steps_in_its_own_thread() -> None:

@@ -15,7 +15,7 @@ async def fill(place, count, groups):
 
 
 def make_table(place):
-    table = f"rqfast_{place.queue}_numbers"  # With this name, it is dropped with the queue.
+    table = f"rqfast_5_{place.queue}_numbers"  # With this name, it is dropped with the queue.
     place.execute(f"CREATE TABLE {table}(n INT UNIQUE CHECK(n<>-1))")
     return table
 

@@ -8,7 +8,7 @@ import struct
 from contextlib import closing
 from pathlib import Path
 
-from rqfast.sql.names import is_shared, table_names
+from rqfast.sql.names import harel_prefix, table_names
 from tests.support.cluster import Cluster
 from tests.support.devserver import DevDatabase
 from tests.support.views import Row
@@ -79,18 +79,17 @@ class ClusterDatabase:
 
         This includes the harel tables of a queue.
         """
-        tables = table_names(queue)
-        prefix = tables["state"].removesuffix("state")
+        prefix = "rqfast_" if queue is None else table_names(queue)["state"].removesuffix("state")
         rows = self.cluster.query(
             "SELECT type, name FROM sqlite_master WHERE type IN ('table','view') AND substr(name,1,?)=?",
             len(prefix),
             prefix,
         )
-        if is_shared(queue):
-            rows += [("table", tables["messages"]), ("table", tables["groups"])]
         if queue is None:
             harel = "SELECT type, name FROM sqlite_master WHERE type='table' AND name GLOB '*_transport_[mg]*'"
-            rows += self.cluster.query(harel)
+            rows += [("table", "messages"), ("table", "groups"), *self.cluster.query(harel)]
+        elif owner := harel_prefix(queue):
+            rows += [("table", f"{owner}_transport_{name}") for name in ("messages", "groups")]
         statements: list[list[object]] = [[f'DROP {kind} IF EXISTS "{name}"'] for kind, name in sorted(rows)[::-1]]
         registry = "SELECT 1 FROM sqlite_master WHERE name='rqfast_schema'"
         if queue is not None and self.cluster.query(registry):

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from tests.support.command import call
 from tests.support.views import Queue, View
 
 # The legacy client's tables.
@@ -24,6 +25,22 @@ def old_publish(q: Queue, group: str, event: str, priority: int = 0) -> None:
 def make_old(q: Queue) -> None:
     for statement in OLD_TABLES:
         q.execute(statement)
+
+
+def take_over(q: Queue, queue: str | None = None) -> None:
+    """Take over a queue on a cluster. In a file, the first program does that itself."""
+    if q.url.startswith("http"):
+        assert call("schema", "upgrade", "--url", q.url, "--queue", queue or "", "--yes").ok
+
+
+def by_group(view: View) -> dict[str, list[Any]]:
+    """Claim all messages. Return the events of each group in order."""
+    seen: dict[str, list[Any]] = {}
+    while leases := view.claim_many("w", 600, 1000):
+        for lease in leases:
+            seen.setdefault(lease.group_id, []).append(lease.event)
+        view.ack_many(leases)
+    return seen
 
 
 def order(view: View) -> list[tuple[str, Any]]:

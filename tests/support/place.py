@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from rqfast import Context, Worker, connect_async
-from rqfast.sql.names import quote, table_names
+from rqfast.sql.names import table_names
 from tests.support.views import Clock, Database, Row, long_timeout, queue_name
 
 SECONDS = 60.0
@@ -43,8 +43,8 @@ class Place:
         self.database.execute(statement, params)
 
     def table(self, name: str) -> str:
-        """The real name, quoted, of the queue's table `messages`, `groups` and so on."""
-        return quote(table_names(self.queue)[name])
+        """The real name of the queue's table `messages`, `groups` and so on."""
+        return table_names(self.queue)[name]
 
     def held(self) -> list[Row]:
         """Return leased and parked messages, read with plain SQL: (group, locked_by)."""

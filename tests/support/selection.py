@@ -53,8 +53,6 @@ IN_MORE_PLACES = (
     "tests/contract/test_publish_soon.py",
     "tests/contract/test_schema.py",
     "tests/fault/",
-    "tests/moving/test_finish.py",
-    "tests/moving/test_mixed.py",
 )
 
 

@@ -16,7 +16,7 @@ from collections.abc import Coroutine
 from typing import Any, NamedTuple, Protocol, Self, TypeAlias, TypeVar, cast
 
 import rqfast
-from rqfast.sql.names import queue_of, quote, table_names
+from rqfast.sql.names import queue_of, table_names
 
 T = TypeVar("T")
 Lease: TypeAlias = rqfast.Lease[Any]
@@ -90,8 +90,8 @@ class QueueUnderTest:
         return Address(self.url, dict(self.options), self.colour)
 
     def table(self, name: str) -> str:
-        """Return the quoted real name of the table `messages`, `groups`, `state` and so on."""
-        return quote(table_names(self.queue)[name])
+        """Return the real name of the table `messages`, `groups`, `state` and so on."""
+        return table_names(self.queue)[name]
 
     def sql(self, statement: str, *params: object) -> list[Row]:
         """Read rows directly. This sees all commits and adds no log entry."""

@@ -39,12 +39,12 @@ def test_the_pipeline_survives_kills(tmp_path):
 
     run("sample", file, str(ROWS))
     with rqfast.connect(url) as queue:
-        kill(queue.imports, f"INSERT ON messages WHEN NEW.seq={ROWS}", "load", file, url)
+        kill(queue.imports, f"INSERT ON rqfast_5_messages WHEN NEW.seq={ROWS}", "load", file, url)
         stored = queue.stats().messages
         assert 0 < stored < ROWS
         ran = run("load", file, url)
         assert ran.stdout == f"published {ROWS - stored} new rows\n" and f"{ROWS}/{ROWS}" in ran.stderr
-        kill(lambda: queue.stats().messages < ROWS, f"DELETE ON messages WHEN OLD.seq={ROWS}", "store", url)
+        kill(lambda: queue.stats().messages < ROWS, f"DELETE ON rqfast_5_messages WHEN OLD.seq={ROWS}", "store", url)
         assert queue.stats().messages > 0
         assert run("store", url).stdout == f"the table has {ROWS} orders\n"
     with closing(sqlite3.connect(url)) as connection:

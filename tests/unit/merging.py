@@ -24,7 +24,7 @@ from rqfast._core import (
     make_publish,
     merge,
 )
-from rqfast.sql import Statements, migrations
+from rqfast.sql import Statements, registry
 
 STATEMENTS = Statements(None)
 TEXTS = StatementTexts(STATEMENTS.queue, False, STATEMENTS.operate, STATEMENTS.operations)
@@ -64,7 +64,7 @@ class Queue:
         self.db = sqlite3.connect(":memory:", isolation_level=None)
         self.clients = [Client(f"lane{n}") for n in range(CLIENTS)]
         self.now = 1000.0
-        for text, *parameters in migrations.upgrade_statements(STATEMENTS, None, beside_old=False):
+        for text, *parameters in registry.creating(STATEMENTS, None):
             self.db.execute(str(text), parameters)
         self._open_lanes()
 

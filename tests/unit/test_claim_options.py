@@ -68,7 +68,7 @@ def test_the_shortcuts_of_an_option(name):
         "hint": options.takes_any_group,
         "poll": options.selection == ClaimOptions(),
         "short": type(shortest_program(TEXTS, request, 0.0)) is not Program,
-        "hub": hub_takes_claims(batch, True),
+        "hub": hub_takes_claims(batch),
     }
     assert [shortcut for shortcut in possible if possible[shortcut]] == OPTIONS[name][1].split()
 
@@ -78,5 +78,4 @@ def test_a_hub_gets_only_the_options_that_its_rows_carry(name):
     batch, request = take(options_with(name))
     in_hub = decode_request(orjson.loads(encode_request(request)))
     is_whole = merge(TEXTS, [in_hub]).names == merge(TEXTS, [request]).names
-    assert is_whole == hub_takes_claims(batch, True)
-    assert hub_takes_claims(batch, False) == (is_whole and name != "is_ahead")
+    assert is_whole == hub_takes_claims(batch)

@@ -55,7 +55,7 @@ def test_statements_depend_on_the_settlement(kind: int) -> None:
     client.add(Claim("w", 30.0, ClaimOptions(), 1, True))
     batch, request = client.take()
     resolve(queue, client, batch, queue.run(merge(TEXTS, [request]))[0])
-    queue.db.execute("UPDATE messages SET locked_by=NULL")
+    queue.db.execute("UPDATE rqfast_5_messages SET locked_by=NULL")
     settlement = Settlement(client.held[0], kind, "bad") if kind == DEAD else Settlement(client.held[0], kind)
     client.add(Transaction([settlement], [], [("with_statements[0]", ["CREATE TABLE own(n)"])]))
     with pytest.raises(sqlite3.IntegrityError, match="NOT NULL"):
@@ -90,10 +90,10 @@ WRONG = [
     (8, [["g", "event", 0, 0, None, None, 7, None]]),
     (9, [["g"]]),
     (12, [1, 2, 3]),
-    (14, [[30.0, 0, 1, False, None, "~w:x.1.0"]]),
-    (14, [[30.0, 0, 10**9, False, None, "~w:lane0.1.0"]]),
-    (14, [[30.0, 9, 1, False, None, "~w:lane0.1.0"]]),
-    (14, [[30.0, 0, 1, False, [], "~w:lane0.1.0"]]),
+    (14, [[30.0, 0, 1, False, None, "~w:x.1.0", False]]),
+    (14, [[30.0, 0, 10**9, False, None, "~w:lane0.1.0", False]]),
+    (14, [[30.0, 9, 1, False, None, "~w:lane0.1.0", False]]),
+    (14, [[30.0, 0, 1, False, [], "~w:lane0.1.0", False]]),
     (16, [["name", 5]]),
     (17, ["x"]),
 ]

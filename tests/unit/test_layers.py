@@ -21,6 +21,7 @@ LAYERS = [
     {"inbox", "verify", "hub", "tables"},
     {"dispatch", "maintenance"},
     {"backends"},
+    {"migrations"},
     {"arguments", "hooks"},
     {"sql", "messages", "call_future"},
     {"_core"},

@@ -52,7 +52,7 @@ def test_each_request_gets_its_own_reply(queue: Queue, seed: int) -> None:
             for lease in settled:
                 if choose.random() < 0.2:
                     # Somebody else takes the message first.
-                    queue.db.execute("UPDATE messages SET locked_by='~other:1' WHERE seq=?", (lease.seq,))
+                    queue.db.execute("UPDATE rqfast_5_messages SET locked_by='~other:1' WHERE seq=?", (lease.seq,))
                 client.add(Settlement(lease, *choose.choice([(ACK,), (ACK,), (NACK,), (DEFER, 3.0), (DEAD, "bad")])))
             for _ in range(choose.randint(0, 2) if calls or settled else 1):
                 client.add(
@@ -72,7 +72,9 @@ def test_each_request_gets_its_own_reply(queue: Queue, seed: int) -> None:
             resolve(queue, client, batch, reply)
             for call, event in calls:
                 published[call.future.result()] = event
-        stored = dict(queue.db.execute("SELECT seq,event FROM messages UNION ALL SELECT seq,event FROM rqfast_dead"))
+        stored = dict(
+            queue.db.execute("SELECT seq,event FROM rqfast_5_messages UNION ALL SELECT seq,event FROM rqfast_5_dead")
+        )
         assert {seq: event for seq, event in stored.items() if published.get(seq) != event} == {}
         held = [lease.seq for client in queue.clients for lease in client.held]
         assert len(set(held)) == len(held), "two clients have the same message"
@@ -86,13 +88,13 @@ def test_a_message_depends_on_its_own_ack(queue: Queue) -> None:
     batch, request = first.take()
     resolve(queue, first, batch, queue.run(merge(TEXTS, [request]))[0])
     one, other = first.held
-    queue.db.execute("UPDATE messages SET locked_by=NULL WHERE seq=?", (other.seq,))
+    queue.db.execute("UPDATE rqfast_5_messages SET locked_by=NULL WHERE seq=?", (other.seq,))
     for client, lease in ((first, one), (second, other)):
         client.add(Transaction([Settlement(lease, ACK)], [make_publish("next", lease.event)], []))
     taken = [first.take(), second.take()]
     replies = queue.run(merge(TEXTS, [request for _, request in taken]))
     assert [reply.lost_acks for reply in replies] == [set(), {0}]
-    assert queue.db.execute("SELECT event FROM messages WHERE group_id='next'").fetchall() == [('"a"',)]
+    assert queue.db.execute("SELECT event FROM rqfast_5_messages WHERE group_id='next'").fetchall() == [('"a"',)]
 
 
 def test_each_claim_gets_one_message_before_another_gets_two(queue: Queue) -> None:
@@ -130,7 +132,7 @@ def test_a_wrong_number_rolls_back_all_requests(queue: Queue, numbers: tuple[int
     _, request = first.take()
     with pytest.raises(sqlite3.IntegrityError, match=r"lane\.n"):
         queue.run(merge(TEXTS, [request, Request(second.name, numbers[1])]))
-    assert queue.db.execute("SELECT count(*) FROM messages").fetchone() == (0,)
+    assert queue.db.execute("SELECT count(*) FROM rqfast_5_messages").fetchone() == (0,)
 
 
 def test_a_lane_that_occurs_twice_is_refused(queue: Queue) -> None:

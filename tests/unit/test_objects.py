@@ -11,14 +11,14 @@ import pytest
 import rqfast
 from rqfast.sql import Statements
 from rqfast.sql.definitions import definitions
-from rqfast.sql.objects import OBJECTS, required
+from rqfast.sql.objects import OBJECTS, REQUIRED
 from tests.moving.stored.write import WRITTEN_AT, fill
 from tests.support.command import call
 
 
 def stored(file: str) -> dict[str, str]:
     with closing(sqlite3.connect(file)) as db:
-        return dict(db.execute("SELECT name,sql FROM sqlite_master WHERE name GLOB 'rqfast_orders_*'"))
+        return dict(db.execute("SELECT name,sql FROM sqlite_master WHERE name GLOB 'rqfast_5_orders_*'"))
 
 
 def execute(file: str, script: str) -> None:
@@ -32,12 +32,12 @@ def file(tmp_path: Path) -> str:
     with rqfast.connect(tmp_path / "q.db", queue="orders", clock=lambda: WRITTEN_AT) as queue:
         fill(queue)
     # With the history on, no claim leaves such a row.
-    execute(str(tmp_path / "q.db"), "INSERT INTO rqfast_orders_followers VALUES(999,'run','~w:1+2',1,0,'[1000]')")
+    execute(str(tmp_path / "q.db"), "INSERT INTO rqfast_5_orders_followers VALUES(999,'run','~w:1+2',1,0,'[1000]')")
     return str(tmp_path / "q.db")
 
 
 def test_every_table_is_compared_between_nodes() -> None:
-    assert {f"page_{one.name}" for one in required() if one.kind == "table"} <= Statements(None).verify.keys()
+    assert {f"page_{one.name}" for one in REQUIRED if one.kind == "table"} <= Statements(None).verify.keys()
 
 
 def test_no_object_can_have_the_name_of_one_in_another_queue() -> None:
@@ -55,12 +55,12 @@ def test_all_that_a_queue_creates_is_listed_and_dropped(file: str) -> None:
 def test_each_trigger_is_checked_and_repaired(file: str, damage: str) -> None:
     before = stored(file)
     triggers = [name for name, text in before.items() if text.startswith("CREATE TRIGGER")]
-    assert {name.split("_")[2] for name in triggers} >= {"limit", "history", "steps", "followers"}
+    assert {name.split("_")[3] for name in triggers} >= {"limit", "history", "steps", "followers"}
     for name in triggers:
         execute(file, f"DROP TRIGGER {name}")
         assert f"{name} is missing" in call("schema", "check", "--url", file).out
         if damage == "was changed":
-            execute(file, f"CREATE TRIGGER {name} AFTER INSERT ON rqfast_orders_dead BEGIN SELECT 1; END")
+            execute(file, f"CREATE TRIGGER {name} AFTER INSERT ON rqfast_5_orders_dead BEGIN SELECT 1; END")
     found = call("verify", "--url", file)
     assert found.status == 1 and all(f"trigger {name} {damage}" in found.out for name in triggers)
     assert call("verify", "--repair", "--url", file).ok

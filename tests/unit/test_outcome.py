@@ -22,7 +22,7 @@ from rqfast.backends.rqlite.http.replies import (
 )
 
 NODE = "http://127.0.0.1:4001"
-LANE = "rqfast_lane"
+LANE = "rqfast_5_lane"
 
 
 def classify(status: int, body: object = b"", location: str = "", *, by_rqlite: bool = True) -> SendResult:
@@ -134,7 +134,7 @@ def test_a_status_that_rqlite_did_not_send_refuses_nothing(status: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["no such table: messages", "no such index: rqfast_m_head", "no such column: rank", "no such view: v"]
+    "text", ["no such table: messages", "no such index: rqfast_5_m_head", "no such column: rank", "no such view: v"]
 )
 def test_tables_that_are_gone_never_pass_for_success(text: str) -> None:
     result = classify(200, {"results": [{}, {"error": text}]})
@@ -142,7 +142,7 @@ def test_tables_that_are_gone_never_pass_for_success(text: str) -> None:
     assert "nothing was applied" in str(result.error)
 
 
-@pytest.mark.parametrize("text", ["no such table: rqfast_state", "string or blob too big"])
+@pytest.mark.parametrize("text", ["no such table: rqfast_5_state", "string or blob too big"])
 @pytest.mark.parametrize("name", sorted(RETURNING))
 def test_what_a_server_may_commit_in_part_is_not_called_undone(name: str, text: str) -> None:
     # Only since v9.4.2 does a failed RETURNING roll back the other statements.

@@ -101,9 +101,8 @@ def test_a_process_without_the_package_leaves_a_schedule_to_others(
     timers = DueTimers(Statements(None))
     query = timers.query(10.0)
     for _ in range(2):
-        due = query.answer(
-            [[[5, 10.0]], [["nightly", 5, '["0 2 * * *",null,"last",null]'], ["often", 5, '[5,null,"last",null]']]]
-        )
+        nightly, often = (Rule(when, None, "last").encode() for when in ("0 2 * * *", 5))
+        due = query.answer([[[5, 10.0]], [["nightly", 5, nightly], ["often", 5, often]]])
         # It runs the one that it understands.
         assert due is not None and due.group is not None and [row[0] for row in due.group] == ["often"]
     assert timers.are_ignored

@@ -13,7 +13,7 @@ import pytest
 from rqfast._core import STATEMENTS, for_prefix
 from rqfast.backends.rqlite.http.replies import RETURNING
 from rqfast.errors import ConfigError
-from rqfast.sql import Statements, migrations
+from rqfast.sql import Statements, harel, registry
 from rqfast.sql.names import check_queue, queue_of, quote, table_names
 from rqfast.sql.objects import numbered
 
@@ -66,8 +66,6 @@ def sections(queue: str | None) -> Iterator[tuple[str, str]]:
         statements.queue,
         statements.operate,
         statements.schema,
-        statements.compat,
-        statements.drop_compat,
         statements.opening,
         statements.verify,
     ):
@@ -176,11 +174,10 @@ def test_a_statement_is_one_statement_without_a_comment() -> None:
         assert not re.search(r";|--|/\*|[{}]", inner), name
 
 
-@pytest.mark.parametrize("queue", QUEUES)
-def test_every_name_of_a_table_an_index_or_a_view_is_quoted(queue: str | None) -> None:
-    names = "|".join(map(re.escape, table_names(queue).values()))
-    for name, text in sections(queue):
-        assert not re.search(rf"\b({names})\b", bare(text)), name
+@pytest.mark.parametrize("queue", [*QUEUES, "prefix:_Ab9"])
+def test_no_name_of_a_table_an_index_or_a_view_needs_quotes(queue: str | None) -> None:
+    for name in table_names(queue).values():
+        assert re.fullmatch(r"(sqlite_autoindex_)?rqfast_5_\w+", numbered(name, 1), re.ASCII), name
 
 
 def test_every_limit_has_an_order() -> None:
@@ -198,14 +195,8 @@ def test_every_limit_is_found() -> None:
 
 
 def test_a_new_queue_alters_no_table() -> None:
-    """Each ALTER TABLE reads the schema of the whole database. Only the legacy client's tables need it."""
-
-    def altered(queue: str | None, beside_old: bool) -> int:
-        made = migrations.upgrade_statements(Statements(queue), queue, beside_old=beside_old)
-        return sum(str(text).startswith("ALTER TABLE") for text, *_ in made)
-
-    assert altered("orders", True) == altered(None, False) == 0
-    assert altered(None, True) > 0
+    """Each ALTER TABLE reads the schema of the whole database."""
+    assert not [name for name, text in ALL if "ALTER TABLE" in text]
 
 
 # -- the plans -------------------------------------------------------------------------------------
@@ -219,7 +210,7 @@ def database(queue: str | None, rows: int | None, keys: bool = True) -> tuple[sq
     """
     statements = Statements(queue)
     db = sqlite3.connect(":memory:", isolation_level=None)
-    for text, *parameters in migrations.upgrade_statements(statements, queue):
+    for text, *parameters in registry.creating(statements, queue):
         db.execute(str(text), parameters)
     for name in ("dedup_index", "steps_drop"):
         db.execute(statements.operate[name])
@@ -370,15 +361,15 @@ def test_a_plan_of_an_operating_call_reads_no_whole_table(queue: str | None, row
 def test_a_bad_plan_is_seen() -> None:
     db, statements = database(None, 3)
     for text in (
-        'UPDATE "messages" SET event=1 WHERE event=?1',
-        'DELETE FROM "groups" WHERE priority=?1',
-        'SELECT * FROM "rqfast_dead" d WHERE d.event=?1',
-        'SELECT * FROM "rqfast_dedup" WHERE seq+0=?1',
-        'SELECT 1 FROM "messages" m WHERE m.group_id=?1 ORDER BY m.event',
-        'DELETE FROM "messages" WHERE seq>?1',
+        "UPDATE rqfast_5_messages SET event=1 WHERE event=?1",
+        "DELETE FROM rqfast_5_groups WHERE priority=?1",
+        'SELECT * FROM "rqfast_5_dead" d WHERE d.event=?1',
+        'SELECT * FROM "rqfast_5_dedup" WHERE seq+0=?1',
+        "SELECT 1 FROM rqfast_5_messages m WHERE m.group_id=?1 ORDER BY m.event",
+        "DELETE FROM rqfast_5_messages WHERE seq>?1",
     ):
         assert faults(db, statements, text), text
-    assert not faults(db, statements, 'SELECT 1 FROM "messages" m WHERE m.seq=?1')
+    assert not faults(db, statements, "SELECT 1 FROM rqfast_5_messages m WHERE m.seq=?1")
     db.close()
 
 
@@ -471,15 +462,15 @@ def test_settlements_do_not_read_the_messages_between_them(rows: int | None) -> 
 def run_work(rows: int | None, count: int) -> dict[str, int]:
     """Do the same for a run of 20 in a group of `count` messages, all due at once."""
     db, statements = database(None, rows)
-    db.execute("INSERT INTO groups(group_id,turn) VALUES('hot',-5)")
+    db.execute("INSERT INTO rqfast_5_groups(group_id,turn) VALUES('hot',-5)")
     db.execute("BEGIN")
-    db.executemany("INSERT INTO messages(group_id,event,published_at) VALUES('hot','1',0)", [()] * count)
+    db.executemany("INSERT INTO rqfast_5_messages(group_id,event,published_at) VALUES('hot','1',0)", [()] * count)
     db.execute("COMMIT")
-    first = db.execute("SELECT min(seq) FROM messages WHERE group_id='hot'").fetchone()[0]
+    first = db.execute("SELECT min(seq) FROM rqfast_5_messages WHERE group_id='hot'").fetchone()[0]
     token = "~w:x.1.0+"
     db.execute(statements.queue["clock_step"], (0.0, 2, 0.0))
     db.execute(statements.queue["claim_any"], (1, 30.0))
-    turn = db.execute("SELECT turn FROM groups WHERE group_id='hot'").fetchone()[0]
+    turn = db.execute("SELECT turn FROM rqfast_5_groups WHERE group_id='hot'").fetchone()[0]
 
     seqs = {str(seq): "hot" for seq in range(first, first + 20)}
     in_order = str(list(map(int, seqs)))
@@ -504,40 +495,37 @@ def run_work(rows: int | None, count: int) -> dict[str, int]:
         ("run_rest", (listed(1, 0.0), "lane")),
     ]
     taken = count_steps(db, [(name, statements.queue[name], parameters) for name, parameters in program])
-    left = db.execute("SELECT count(*), sum(locked_by IS NOT NULL) FROM messages WHERE group_id='hot'").fetchone()
+    left = db.execute(
+        "SELECT count(*), sum(locked_by IS NOT NULL) FROM rqfast_5_messages WHERE group_id='hot'"
+    ).fetchone()
     assert left == (count, 1), "the run was claimed, and all but its first message given back"
     taken |= count_steps(db, [("ack_delete", statements.queue["ack_delete"], (in_order, "lane"))])
-    assert db.execute("SELECT count(*) FROM messages WHERE group_id='hot'").fetchone() == (count - 20,)
+    assert db.execute("SELECT count(*) FROM rqfast_5_messages WHERE group_id='hot'").fetchone() == (count - 20,)
     db.close()
     return taken
 
 
 @pytest.mark.parametrize("rows", [None, 0, 2, 3, 50, 200])
 def test_the_work_of_the_triggers_does_not_grow_with_the_queue(rows: int | None) -> None:
-    few, many = old_work(rows, 200), old_work(rows, 4000)
+    few, many = harel_work(rows, 200), harel_work(rows, 4000)
     grown = {name: (few[name], many[name]) for name in few if many[name] > 2 * few[name] + 300}
     assert not grown
 
 
-def old_work(rows: int | None, more: int) -> dict[str, int]:
-    """Do the same for the statements of the legacy client, which finds each message by its seq."""
+def harel_work(rows: int | None, more: int) -> dict[str, int]:
+    """Do the same for the statements of harel's publishers."""
     db, statements = database(None, rows)
+    for (text,) in harel.stubs(None, has_publishers=True):
+        db.execute(text)
     fill(db, statements, "h", more)
-    seqs = dict(db.execute('SELECT group_id,seq FROM "messages"'))
-    lock = 'UPDATE "messages" SET locked_by=?, lock_expiry=? WHERE seq=?'
     program: list[tuple[str, str, tuple[object, ...]]] = [
-        ("publish", 'INSERT INTO "messages"(group_id,event) VALUES(?,?)', ("h2", "1")),
-        ("group", 'INSERT OR IGNORE INTO "groups"(group_id,priority) VALUES(?,0)', ("new",)),
-        ("claim", lock, ("old:1", 5.0, seqs["h2"])),
-        ("claim refused", lock, ("old:1", 5.0, seqs["h1"])),
-        ("park", lock, ("__parked__", 5.0, seqs["h2"])),
-        ("nack", lock, (None, 0.0, seqs["h2"])),
-        ("nack refused", lock, (None, 0.0, seqs["h1"])),
-        ("ack refused", 'DELETE FROM "messages" WHERE seq=?', (seqs["h1"],)),
-        ("ack", 'DELETE FROM "messages" WHERE seq=?', (seqs["h4"],)),
+        ("publish", "INSERT INTO rqfast_5_messages(group_id,event) VALUES(?,?)", ("h2", "1")),
+        ("group", "INSERT OR IGNORE INTO rqfast_5_groups(group_id,priority) VALUES(?,0)", ("h2",)),
+        ("first publish", "INSERT INTO rqfast_5_messages(group_id,event) VALUES(?,?)", ("new", "1")),
+        ("new group", "INSERT OR IGNORE INTO rqfast_5_groups(group_id,priority) VALUES(?,0)", ("new",)),
     ]
     taken = count_steps(db, program)
-    assert db.execute('SELECT count(*) FROM "messages" WHERE seq=?', (seqs["h1"],)).fetchone() == (1,)
+    assert db.execute("SELECT count(*) FROM rqfast_5_groups WHERE group_id='new'").fetchone() == (1,)
     db.close()
     return taken
 
@@ -553,8 +541,8 @@ def test_a_name_of_a_queue(queue: str) -> None:
 
 def test_no_name_is_the_default_queue() -> None:
     assert check_queue(None) is None
-    assert table_names(None)["messages"] == "messages"
-    assert table_names(None)["groups"] == "groups"
+    assert table_names(None)["messages"] == "rqfast_5_messages"
+    assert table_names(None)["groups"] == "rqfast_5_groups"
 
 
 @pytest.mark.parametrize(
@@ -577,7 +565,7 @@ def test_a_prefix_of_harel(prefix: str) -> None:
     queue = queue_of(None, prefix)
     assert check_queue(queue) == queue
     names = table_names(queue)
-    assert (names["messages"], names["groups"]) == (f"{prefix}_transport_messages", f"{prefix}_transport_groups")
+    assert (names["messages"], names["groups"]) == (f"rqfast_5__{prefix}_messages", f"rqfast_5__{prefix}_groups")
 
 
 @pytest.mark.parametrize(
@@ -593,7 +581,7 @@ def test_queues_share_no_table_index_or_view() -> None:
     names = [name for queue in queues for name in table_names(queue).values()]
     assert len(set(names)) == len(names)
     # No name ends with another one, so no other two queues can collide either.
-    own = [name.removeprefix("rqfast_a") for name in table_names("a").values()]
+    own = [name.removeprefix("rqfast_5_a") for name in table_names("a").values()]
     assert not [(one, other) for one in own for other in own if one != other and one.endswith(other)]
 
 

@@ -118,7 +118,6 @@ def test_each_fragment_and_row_is_used() -> None:
 
 
 def test_an_operation_lists_statements_that_exist() -> None:
-    """The core skips those that a queue does not have, so it would not notice a wrong name."""
     statements = Statements(None)
     assert statements.operations["release"] == ("operate_followers", "release_count", "release", "operate_ready")
     for operation, names in statements.operations.items():
@@ -126,10 +125,8 @@ def test_an_operation_lists_statements_that_exist() -> None:
 
 
 def test_the_core_and_the_sql_have_the_same_fields() -> None:
-    first, fields = (FILES.blocks("", "fragment")[name].text for name in ("first_fields", "fields"))
-    assert tuple(re.findall(r'\{x\}"?(\w+)', first + fields)) == FIELDS
-    # Released clients know the positions behind these two lists.
-    assert first.count(",") == FILES.blocks("", "fragment")["small_fields"].text.count(",") == 6
+    fields = FILES.blocks("", "fragment")["fields"].text
+    assert tuple(re.findall(r'\{x\}"?(\w+)', fields)) == FIELDS
     assert ROWS["ack"][:3] == ROWS["settle"][:3] == ROWS["lease"]
 
 
@@ -141,7 +138,7 @@ def test_the_command_prints_text_size_and_plan(capsys: pytest.CaptureFixture[str
     title, text, *plan = capsys.readouterr().out.splitlines()
     assert text == Statements("mail").queue["claim_any"]
     assert title == f"-- claim_any in queue/claim.sql, {len(text)} bytes"
-    assert any("INDEX rqfast_mail_g_ready" in line for line in plan)
+    assert any("INDEX rqfast_5_mail_g_ready" in line for line in plan)
 
 
 def test_the_command_explains_each_statement_that_it_lists(capsys: pytest.CaptureFixture[str]) -> None:

@@ -96,11 +96,11 @@ def test_the_guard_protects_every_queue(browse, orders):
 @pytest.mark.slow
 def test_it_creates_and_upgrades_no_queue(browse, orders, url):
     with closing(sqlite3.connect(url)) as db, db:
-        db.execute("UPDATE rqfast_schema SET revision=0 WHERE queue='orders'")
+        db.execute("UPDATE rqfast_schema SET version=4 WHERE queue='orders'")
     before, page = registry(url), browse(write=True, all_queues=True)
     fields = forms_of(page.get("/").text)["Pause the queue"][1] | {"count": "1"}
     for path in PATHS:
-        assert "from an older release" in page.get("/queues/orders" + path).text
+        assert "rqfast schema upgrade" in page.get("/queues/orders" + path).text
         for name in ("missing", "ORDERS", "a%22b", "%00", "prefix:harel"):
             assert page.get(f"/queues/{name}{path}").status_code == 404
     assert page.post("/queues/orders/do/pause", data=fields, headers={"Origin": ORIGIN}).status_code == 503

@@ -30,7 +30,9 @@ def page(proxy):
 
 
 def test_a_slow_read_is_no_outage(page, proxy):
-    rule = proxy.delay(5.0, lambda exchange: b"rqfast_dead" in exchange.body and b"count(" in exchange.body, count=None)
+    rule = proxy.delay(
+        5.0, lambda exchange: b"rqfast_5_dead" in exchange.body and b"count(" in exchange.body, count=None
+    )
 
     def shows_numbers():
         text = page.get("/").text

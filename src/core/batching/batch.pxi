@@ -538,8 +538,7 @@ cdef class Batch:
         cdef list parameters = self.admin._parameters(request.lane)
         request.is_admin = True
         for name in (*texts.operations[self.admin.operation], "operate_forget"):
-            if name in texts.operate:
-                request.after_claims.append((name, texts.operation(name, parameters)))
+            request.after_claims.append((name, texts.operation(name, parameters)))
         request.outcome = "operate_outcome", texts.operation("operate_outcome", parameters)
         request.outcome_again = texts.operation("operate_outcome_again", parameters)
         return 0
@@ -765,4 +764,4 @@ cdef object _max_seq(list calls):
 
 
 def _claim_order_key(row):
-    return row[GROUP_ID], row[RANK], row[DUE], row[SEQ]
+    return row[GROUP_ID], row[RANK], row[RUN_ORDER], row[SEQ]

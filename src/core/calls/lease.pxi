@@ -287,7 +287,7 @@ cdef inline Lease _new_lease():
     return lease
 
 
-cdef Lease _lease_from_row(list row, bint of_run):
+cdef Lease _lease_from_row(list row):
     cdef Lease lease = _new_lease()
     lease.seq = row[SEQ]
     lease.group_id = row[GROUP_ID]
@@ -300,8 +300,7 @@ cdef Lease _lease_from_row(list row, bint of_run):
     lease._expires_at = row[LOCK_EXPIRY]
     lease.priority = 0 if row[PRIORITY] is None else row[PRIORITY]
     lease.fence = 0 if row[TURN] is None else row[TURN]
-    if len(row) > MESSAGE_EXPIRY + of_run:
-        lease._message_expiry = row[MESSAGE_EXPIRY + of_run] or 0.0
+    lease._message_expiry = row[MESSAGE_EXPIRY] or 0.0
     return lease
 
 
@@ -312,7 +311,7 @@ cdef list _heads_from_rows(list rows, str token, object decode, object clock):
     cdef long long last = 0
     cdef bint is_sorted = True
     for row in rows:
-        lease = <Lease>row if type(row) is Lease else _lease_from_row(row, False)
+        lease = <Lease>row if type(row) is Lease else _lease_from_row(row)
         lease.token, lease._decode, lease._clock = token, decode, clock
         is_sorted &= last <= lease.seq
         last = lease.seq
@@ -336,7 +335,7 @@ cdef list _runs_from_rows(list rows, str claim_token, bint is_workers, object de
             term = SharedExpiry.__new__(SharedExpiry)
             term.ends_at = row[LOCK_EXPIRY]
             token = f"{claim_token}{row[SEQ]}+{row[TURN]}" if is_workers else f"{claim_token}{row[TURN]}"
-        lease = _lease_from_row(row, True)
+        lease = _lease_from_row(row)
         lease.token, lease._decode, lease._clock = token, decode, clock
         lease._run_id = lease.fence
         lease._place = term.length

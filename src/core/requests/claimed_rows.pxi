@@ -5,14 +5,12 @@ cdef enum:
 
 
 cdef list _json_list(object text, Py_ssize_t length, str what):
-    # Return the first `length` fields. A view of a later version may have more, and refusing them would cost a second request.
     try:
         found = load_reply(text)
     except (ValueError, TypeError) as error:
         raise MalformedReply(f"{what}: {error}") from None
-    if type(found) is not list or len(<list>found) < length:
+    if type(found) is not list or len(<list>found) != length:
         raise MalformedReply(f"{what} is not what it should be")
-    del (<list>found)[length:]
     return found
 
 
@@ -83,7 +81,7 @@ cdef list _unpacked_runs(list rows, object lock_expiry):
             continue
         small, event, published_at, followers = <list>row
         head = _lease_row(_json_list(small, SMALL_FIELDS, "a claimed row"), event, published_at, lock_expiry)
-        head.insert(DUE, 0)
+        head.append(0)
         _check_run_row(head)
         found.append(head)
         if followers is not None:
@@ -99,7 +97,7 @@ cdef int _add_followers(list rows, list head, object text) except -1:
         for fields, event in zip(_loads("[" + ",".join(parts[::2]) + "]"), parts[1::2], strict=True):
             seq, rank, headers, key, attempts, expires, seconds, rest = <list?>fields
             row = [seq, group, event, rank, headers, _exact_time(seconds, rest), key, attempts + 1, lock_expiry, priority, turn,
-                   len(rows), expires]
+                   expires, len(rows)]
             _check_run_row(row)
             rows.append(row)
     except (ValueError, TypeError) as error:
@@ -123,9 +121,7 @@ cdef object _exact_time(object seconds, object rest):
 
 
 cdef int _check_run_row(object row) except -1:
-    # A row of a run is a lease row with one more field before the last one: the due time, or the position in the run.
-    if (type(row) is not list or len(<list>row) != CLAIMED_FIELDS + 1 or type(row[TURN]) is not int
-            or not _is_number(row[DUE]) or not _is_optional_number(row[DUE + 1])):
+    if type(row) is not list or len(<list>row) != RUN_ORDER + 1 or type(row[TURN]) is not int or not _is_number(row[RUN_ORDER]):
         raise MalformedReply("a row of a run is not what it should be")
     return _check_lease_fields(row)
 

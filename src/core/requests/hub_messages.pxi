@@ -16,16 +16,15 @@ cdef str _text(object rows):
 
 
 cdef tuple _claim_fields(ClaimSet one):
-    # A hub that does not know claims ahead refuses a longer row.
-    fields = one.visibility, one.options.min_priority, one.limit, one.options.run, one.options.groups, one.token
-    return fields + (True,) if one.options.is_ahead else fields
+    options = one.options
+    return one.visibility, options.min_priority, one.limit, options.run, options.groups, one.token, options.is_ahead
 
 
-def hub_takes_claims(Batch batch not None, bint knows_ahead):
+def hub_takes_claims(Batch batch not None):
     """Return whether a hub's rows can express the claims of a batch. They have no room for `runs`, or for other options."""
     cdef ClaimSet one
     for one in batch.claim_sets:
-        in_row = ClaimOptions(one.options.min_priority, one.options.groups, one.options.run, one.options.is_ahead and knows_ahead)
+        in_row = ClaimOptions(one.options.min_priority, one.options.groups, one.options.run, one.options.is_ahead)
         if one.runs or one.options != in_row:
             return False
     return True
@@ -124,9 +123,9 @@ def decode_request(list fields not None):
         request.plain_publishes = [_plain_publish(group, event) for group, event in publishes or ()]
     if ids is not None and len(ids) != request.publish_count:
         raise ValueError("the dedup ids are not what they should be")
-    for visibility, min_priority, limit, run, only, token, *is_ahead in claims:
+    for visibility, min_priority, limit, run, only, token, is_ahead in claims:
         one = ClaimSet.__new__(ClaimSet)
-        one.options = ClaimOptions(min_priority, None if only is None else tuple(only), run, is_ahead == [True])
+        one.options = ClaimOptions(min_priority, None if only is None else tuple(only), run, is_ahead is True)
         one.visibility, one.limit, one.token, one.claims = visibility, limit, token, []
         if (f":{request.lane}.{request.number}." not in one.token or not 0 <= one.options.min_priority <= HIGHEST_PRIORITY
                 or (is_ahead and (run or not one.options.is_ahead))

@@ -229,7 +229,7 @@ cdef class Program(StatementList):
         self._add(RUN_PICK, [claim.token, claim.depth or claim.limit, is_workers, claim.limit, size])
         self.claim_slots.append((len(self.sql), [claim]))
         self._add(RUN_CLAIM, [claim.token])
-        return self._add(RUN_CLAIM_LEASES, [claim.token, int(claim.depth == 0)])
+        return self._add(RUN_CLAIM_LEASES, [claim.token, 0])
 
     cdef int _serve_lines(self, list choices, Py_ssize_t wanted) except -1:
         # See sql/queue/lines.sql.

@@ -49,7 +49,6 @@ cdef class SingleProgram(StatementList):
         self._add(SINGLE_ACK, message)
         self._add(SINGLE_READY, [call.lease.group_id])
         self._add(GROUPS_DRAIN, [])
-        self._add(SINGLE_END, [])
         return 0
 
     cdef int _claim(self, ClaimSet claims) except -1:
@@ -81,7 +80,7 @@ cdef SingleProgram _single_program(Batch batch, StatementTexts texts, str lane, 
     if batch.publishes:
         program._publish(batch.publishes[0])
         return program
-    program._add_timed(SINGLE_STEP, [0.0, CLAIM_TURNS if batch.claim_sets else 0, len(batch.acks)])
+    program._add_timed(SINGLE_STEP, [0.0, CLAIM_TURNS if batch.claim_sets else 0])
     if batch.acks:
         program._ack(batch.acks[0])
     if batch.claim_sets:

@@ -8,8 +8,7 @@ cpdef enum _Statement:
     PUBLISH_BOUND, PUBLISH_BOUND_EVENTS
     PUBLISH_WAITING, PUBLISH_EXPIRES, PUBLISH_TIMER, WAKE_DUE
     # `Program._serve_lines` sends all from M_RUNNING to LEAVING_DO.
-    M_RUNNING, OCCUPIED, ROOM, LIMIT_CLAIM_DROP, LIMIT_CLAIM, LIMIT_REFUSE_DROP, LIMIT_REFUSE, LIMIT_FREE_DROP, LIMIT_FREE
-    G_LINE, OPENING, OPENING_DO, LEAVING, LEAVING_DO
+    M_RUNNING, OCCUPIED, ROOM, LIMIT_FREE, G_LINE, OPENING, OPENING_DO, LEAVING, LEAVING_DO
     LINE_PICK, LINE_GATHER, LINE_OPEN, LINE_CLOSE, ASK_PASSED, ASK_LIST, ASK_PREFIX, ASK_INDEXED, ASK_END
     LIMIT_REFUND, TURN_REFUND, CLAIM_SURPLUS_REFUND, CLAIM_SURPLUS
     CLAIM_ANY, CLAIM_1, CLAIM_2, CLAIM_3, CLAIM_4, CLAIM_HEADS, CLAIM_READ, CLAIM_READ_BARE, TIDY, TIDY_HIGH
@@ -19,7 +18,7 @@ cpdef enum _Statement:
     CLAIM_LIST, CLAIM_PREFIX, WAKE_INDEXED, CLAIM_INDEXED, CLAIM_INDEXED_HIGH
     RETURNED_EXPIRE, RETURNED_DELETE
     LANES_STEP, LANES_CLAIM_HEADS, LANES_LOST
-    SINGLE_CLOCK, SINGLE_PUBLISH, SINGLE_GROUP, SINGLE_STEP, SINGLE_HELD, SINGLE_ACK, SINGLE_READY, SINGLE_END
+    SINGLE_CLOCK, SINGLE_PUBLISH, SINGLE_GROUP, SINGLE_STEP, SINGLE_HELD, SINGLE_ACK, SINGLE_READY
     SINGLE_STAMP, SINGLE_LEASE, SINGLE_CLAIMED, SINGLE_OUTCOME
     STORED_MESSAGE, STORED_PUBLISH, STORED_ACK, STORED_ACK_FIRST, STORED_TURN
     STORED_CLAIM_ANY, STORED_CLAIM_LIST, STORED_CLAIM_PREFIX, STORED_CLAIM_INDEXED
@@ -46,8 +45,8 @@ def for_prefix(str text not None, str bounds not None):
 cdef class StatementTexts:
     """The SQL statements of one queue, as plain text for SQLite or as encoded JSON for HTTP.
 
-    `operate` has those of admin operations, without `limit_old` if legacy workers cannot reach the queue. Each gets the
-    common parameters up to the last one it names. `operations` has the names of each operation's statements, in order.
+    `operate` has those of admin operations. Each gets the common parameters up to the last one it names. `operations` has
+    the names of each operation's statements, in order.
 
     The texts never change. Each client has its own instance, and `state` is that client's.
     """

@@ -29,7 +29,7 @@ cdef class StoredProgram(Program):
         # The seqs come from `last_insert_id` of the last insert of messages. In both branches above, that is the statement
         # before the last one.
         self.insert_slot = len(self.sql) - 2
-        return 0 if is_single else self._add(SINGLE_END, [])
+        return 0
 
     cdef int _ack_and_claim(self, Request request) except -1:
         cdef ClaimSet claim

@@ -1,6 +1,4 @@
 # The numbers and positions that the core and the SQL must agree on. sql/loader.py reads `CONSTANTS` and `ROWS`.
-#
-# Clients send them to hubs of other versions. So keep the numbers, and add fields only at the end of a row.
 
 # What a settlement does.
 cdef enum:
@@ -106,7 +104,7 @@ PARAMETERS = {
     "lane_step_publishing": ("lane", "number", "now"),
     "lanes_step": ("requests", "now"),
     "clock_step": ("now", "turns", "least_step"),
-    "single_step": ("now", "turns", "busy"),
+    "single_step": ("now", "turns"),
     "single_clock": ("now",),
     "stored_message": ("group_id", "event", "now"),
     "stored_publish": ("lane", "number", "now", "group_id", "priority"),
@@ -127,14 +125,13 @@ cdef Py_ssize_t BOUNDS = PARAMETERS["claim_indexed"].index("bounds")
 # The stored fields of a message, in the order in which the reads of operators return them (the fragment `fields`).
 FIELDS = ("seq", "group_id", "event", "rank", "headers", "published_at", "key")
 
-# The positions in a claimed row. It begins with the fragment first_fields. Hubs pass it on, so a new field goes at its very end.
+# The positions in a claimed row. It begins with the fragment `fields`.
 cdef enum:
     SEQ, GROUP_ID, EVENT, RANK, HEADERS, PUBLISHED_AT, KEY
-    # A claim also returns these (the fragment `claimed`). Hubs of earlier releases omit the last one.
+    # A claim also returns these (the fragment `claimed`).
     ATTEMPTS, LOCK_EXPIRY, PRIORITY, TURN, MESSAGE_EXPIRY, CLAIMED_FIELDS
-    # The rows of a run have one more field before MESSAGE_EXPIRY: the due time, or the position in the run. Either gives the
-    # order within a rank.
-    DUE = MESSAGE_EXPIRY
+    # The rows of a run have one more field: the due time, or the position in the run. Either gives the order within a rank.
+    RUN_ORDER = CLAIMED_FIELDS
     # The length of the JSON list that `_lease_row` unpacks.
     SMALL_FIELDS = 9
     # The view `taken` adds the event and two parts of a time.

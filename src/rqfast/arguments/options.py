@@ -1,7 +1,5 @@
 """The options that all transports share."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable, Iterable
@@ -46,8 +44,8 @@ class TransportOptions:
     """Options of every transport.
 
     Attributes:
-        queue: name of the queue. None is the default queue, which legacy clients share.
-        prefix: use the queue in harel's tables with this prefix, instead of `queue`.
+        queue: name of the queue. None is the default queue.
+        prefix: use the queue that rqfast takes over from harel's tables with this prefix, instead of `queue`.
         create: create the queue if it does not exist.
         encode: turns an event into JSON text (str or bytes).
         decode: turns the stored text into an event.

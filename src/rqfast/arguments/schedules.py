@@ -1,7 +1,5 @@
 """Says when the runs of a schedule are due."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
@@ -23,7 +21,6 @@ MAX_LATE = 60
 MAX_RUNS = 100
 # A clock that is set back by this many seconds had the wrong date, so the runs of that time do not count.
 MAX_REPEATED = 86400
-# A rule stores the expression, which older workers understand too.
 NICKNAMES = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",
@@ -83,17 +80,11 @@ class Rule:
     @classmethod
     def decode(cls, text: str) -> Rule:
         """Return the rule that `encode` has stored."""
-        when, tz, catch_up, worker = orjson.loads(text)
-        catch_up, _, options = catch_up.partition(" ")
-        return cls(when, tz, catch_up, worker, **orjson.loads(options or "{}"))
+        return cls(**orjson.loads(text))
 
     def encode(self) -> str:
-        """Return the rule as JSON."""
-        catch_up = self.catch_up
-        if self.priority or self.expires:
-            # Older releases cannot read a fifth item, but they treat any unknown catch_up as "last".
-            catch_up += " " + orjson.dumps({"priority": self.priority, "expires": self.expires}).decode()
-        return orjson.dumps([self.when, self.tz, catch_up, self.worker]).decode()
+        """Return the rule as a JSON object. The statements of schedules and timers read its keys."""
+        return orjson.dumps(self).decode()
 
     def next_after(self, time: int) -> int:
         """Return the time of the first run after `time`, in seconds since 1970."""

@@ -1,7 +1,5 @@
 """Decides when a client deletes old rows, and with which statements (sql/operate/prune.sql). It does no I/O."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ..sql import Statements
@@ -43,6 +41,5 @@ class Upkeep:
         return [self._texts["prune_left"], self._clock.now()]
 
     def _round(self, now: float, start: str) -> list[list[Any]]:
-        texts = self._texts
-        timed = [[texts[name], now] for name in self._names]
-        return [*timed, [texts["selections_drop"]], [texts["prune_ended"]], [texts["prune_lanes"], now, start]]
+        timed = [[self._texts[name], now] for name in self._names]
+        return [*timed, [self._texts["prune_lanes"], now, start]]

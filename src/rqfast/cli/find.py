@@ -1,7 +1,5 @@
 """`rqfast find`: find messages by their key or id."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import typer
@@ -10,7 +8,7 @@ from ..messages import FoundMessage
 from ..texts.text import brief, escape_control_characters
 from ..transport.operating.error_kinds import headline
 from .common.console import Column
-from .common.database import open_queue
+from .common.database import open_to_read
 from .common.exit_codes import FAILED, InvalidUsage
 from .common.messages import describe_state, print_messages
 from .common.options import Json, Limit, Payload, Queue, Url
@@ -44,7 +42,7 @@ def find(
     """
     if (key is None) == (seq is None):
         raise InvalidUsage("pass either KEY or --id")
-    with open_queue(url, queue) as transport:
+    with open_to_read(url, queue) as transport:
         messages = sorted(transport.find(key, limit, seq=seq), key=lambda message: message.done_at is not None)
         is_off = not messages and transport.stats().history_seconds is None
     wanted = f"the id {seq}" if key is None else f"the key {escape_control_characters(key)}"

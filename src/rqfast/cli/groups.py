@@ -7,7 +7,7 @@ import typer
 
 from ..transport.operating.admin import STATES
 from .common.console import print_list, print_text
-from .common.database import open_queue
+from .common.database import open_to_read
 from .common.group_table import COLUMNS
 from .common.options import Json, Limit, Prefix, Queue, Url
 from .common.pauses import describe_pauses
@@ -41,7 +41,7 @@ def groups(
     Age, attempts and first id are those of the first message in the group. The priority is a filter for claims, and
     orders the groups that wait for a limit. To see the order of the messages within a group, use `rqfast peek`.
     """
-    with open_queue(url, queue) as transport:
+    with open_to_read(url, queue) as transport:
         found = transport.groups(state=state, order=order, limit=limit, prefix=prefix or None)
         pauses = [] if json else describe_pauses(transport, None if state == "paused" else found)
     empty = f"No {f'{state} ' if state else ''}groups{' with this prefix' if prefix else ''}."

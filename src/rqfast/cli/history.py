@@ -1,7 +1,5 @@
 """`rqfast history`: show handled messages, and set how long they are kept."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Annotated
 
@@ -11,7 +9,7 @@ from ..texts.text import age, brief, describe_queue
 from ..texts.units import parse_duration
 from ..transport.operating.operator_api import OperatorApi
 from .common.console import Column, print_result
-from .common.database import name_of, open_queue
+from .common.database import name_of, open_queue, open_to_read
 from .common.exit_codes import InvalidUsage
 from .common.messages import describe_state, print_messages
 from .common.options import DefaultLimit, GroupOrAll, Json, Limit, Payload, Prefix, Queue, Url, Yes
@@ -74,7 +72,7 @@ def history(
     start = None if since is None else parse_time(since, "--since", may_be_relative=True)
     end = None if until is None else parse_time(until, "--until", may_be_relative=True)
     check_order(start, end)
-    with open_queue(url, queue) as transport:
+    with open_to_read(url, queue) as transport:
         messages = OperatorApi(transport).history(group, prefix, start, end, limit)
         is_off = not messages and transport.stats().history_seconds is None
     empty = "The history is off. Turn it on with `rqfast history --keep 7d`." if is_off else "No handled messages."

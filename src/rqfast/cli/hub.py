@@ -1,7 +1,5 @@
 """`rqfast hub`: let the processes of a machine share transactions."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import signal
@@ -14,7 +12,7 @@ from ..backends.base import Backend
 from ..backends.hub.address import HUB_VARIABLE, hub_path
 from ..backends.hub.client import read_status
 from ..errors import RqfastError
-from ..maintenance.schema_admin import read_schema
+from ..maintenance.schema_admin import list_queues
 from ..sql.names import harel_prefix
 from ..transport.connect import make_backend
 from .common.console import json_line, print_text
@@ -109,6 +107,6 @@ async def _serve(path: str, url: str, group: str | None, metrics_port: int | Non
 async def _check_database(url: str) -> None:
     """Warn if the database does not answer. The hub continues, because it may answer later."""
     try:
-        await read_schema(parse_database_url(url))
+        await list_queues(parse_database_url(url))
     except (RqfastError, OSError) as error:
         log.warning("the hub cannot use its database yet: %s", error)

@@ -1,7 +1,5 @@
 """`rqfast imports`: list or forget the positions of `publish_many(resume=)`."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 from typing import Annotated
 
@@ -9,7 +7,7 @@ import typer
 
 from ..texts.text import brief, describe_queue
 from .common.console import Column, print_list, print_result
-from .common.database import name_of, open_queue
+from .common.database import name_of, open_queue, open_to_read
 from .common.exit_codes import CommandError
 from .common.options import Json, Queue, Url
 from .common.text import suggest_command
@@ -28,7 +26,7 @@ imports = typer.Typer(
 @imports.command("list")
 def list_imports(url: Url = None, queue: Queue = None, json: Json = False) -> None:
     """List the imports whose position the queue keeps, and how many rows each has stored."""
-    with open_queue(url, queue) as transport:
+    with open_to_read(url, queue) as transport:
         found = transport.imports()
     print_list(json, found, asdict, COLUMNS, empty="No imports.", limit=len(found) + 1)
 

@@ -1,7 +1,5 @@
 """`rqfast limits`: list, set or remove the limits for all workers together."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 from typing import Annotated, Literal
 
@@ -12,7 +10,7 @@ from ..texts.text import age, describe_queue
 from ..texts.units import parse_rate
 from ..transport.operating.operator_api import OperatorApi
 from .common.console import Column, print_list, print_result
-from .common.database import name_of, open_queue
+from .common.database import name_of, open_queue, open_to_read
 from .common.exit_codes import CommandError, InvalidUsage
 from .common.options import Json, Queue, Url
 from .common.text import suggest_command
@@ -54,7 +52,7 @@ def limits(
         raise InvalidUsage("rqfast limits set needs --running or --rate")
     if action != "set" and not is_empty:
         raise InvalidUsage("--running and --rate belong to rqfast limits set PREFIX")
-    with open_queue(url, queue) as transport:
+    with (open_to_read if prefix is None else open_queue)(url, queue) as transport:
         if prefix is None:
             found = transport.limits()
             print_list(json, found, asdict, COLUMNS, empty="No limits.", limit=len(found) + 1)

@@ -1,10 +1,8 @@
 """`rqfast peek`: show the first messages of a group."""
 
-from __future__ import annotations
-
 from ..texts.text import brief, escape_control_characters
 from .common.console import Column
-from .common.database import open_queue
+from .common.database import open_to_read
 from .common.messages import print_messages
 from .common.options import Group, Json, Limit, Payload, Queue, Url
 
@@ -32,7 +30,7 @@ def peek(
     Messages with a smaller rank go first. Messages of equal rank are in the order of their due times. The priority of
     the group does not change this order.
     """
-    with open_queue(url, queue) as transport:
+    with open_to_read(url, queue) as transport:
         messages = transport.peek(group, limit)
     empty = f"Group {escape_control_characters(group)} has no messages."
     print_messages(json, payload, messages, COLUMNS, empty=empty, limit=limit)

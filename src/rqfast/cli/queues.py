@@ -1,21 +1,18 @@
 """`rqfast queues`: list the queues of a database, or drop one."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import asdict
 from typing import Annotated, Literal
 
 import typer
 
-from ..maintenance.schema_admin import drop_queue, read_schema
+from ..maintenance.schema_admin import drop_queue, list_queues
 from ..messages import Stats
 from ..texts.text import count, describe_queue
 from .common.console import Column, print_list, print_result
-from .common.database import open_queue, resolve_database
+from .common.database import open_to_read, resolve_database
 from .common.exit_codes import InvalidUsage
 from .common.options import Json, Url, Yes
-from .common.queue_stats import read_stats
 from .common.text import confirm_or_exit
 
 COUNTS = ("messages", "groups", "ready", "running", "retrying", "dead")
@@ -38,7 +35,7 @@ def queues(
     elif name is None:
         raise InvalidUsage("pass the name of the queue: rqfast queues drop NAME")
     else:
-        with open_queue(url, name) as transport:
+        with open_to_read(url, name) as transport:
             confirm_or_exit(lambda: _question(name, transport.stats()), yes)
         asyncio.run(drop_queue(resolve_database(url), name))
         print_result(json, {"dropped": name}, f"Dropped {describe_queue(name)}.")
@@ -51,8 +48,10 @@ def _question(name: str, stats: Stats) -> str:
 
 
 def _list(url: str | None, json: bool) -> None:
-    versions = asyncio.run(read_schema(resolve_database(url))).queues
-    found = {name: read_stats(url, name, versions)[0] for name in versions}
+    found: dict[str, Stats] = {}
+    for name in asyncio.run(list_queues(resolve_database(url))):
+        with open_to_read(url, name) as transport:
+            found[name] = transport.stats()
 
     def count_column(state: str) -> Column:
         return Column(state, lambda name: f"{getattr(found[name], state):,}", right=True)

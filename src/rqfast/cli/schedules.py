@@ -1,7 +1,5 @@
 """`rqfast schedules`: list, pause, resume, run or remove schedules."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import asdict
 from typing import Annotated, Any, TypeAlias
@@ -12,7 +10,7 @@ from ..messages import ScheduleInfo
 from ..texts.text import brief, describe_queue
 from ..transport.sync import Transport
 from .common.console import Column, print_list, print_result
-from .common.database import name_of, open_queue
+from .common.database import name_of, open_queue, open_to_read
 from .common.exit_codes import CommandError
 from .common.options import Json, Queue, Url
 from .common.text import suggest_command
@@ -34,7 +32,7 @@ schedules = typer.Typer(name="schedules", help="List, pause, resume, run or remo
 @schedules.command("list")
 def list_schedules(url: Url = None, queue: Queue = None, json: Json = False) -> None:
     """List the schedules of a queue, with their next and last runs."""
-    with open_queue(url, queue) as transport:
+    with open_to_read(url, queue) as transport:
         found = transport.schedules()
     print_list(json, found, as_fields, COLUMNS, empty="No schedules.", limit=len(found) + 1)
 

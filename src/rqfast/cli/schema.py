@@ -1,62 +1,67 @@
-"""`rqfast schema`: show, check and upgrade the tables, and finish the migration from harel."""
-
-from __future__ import annotations
+"""`rqfast schema`: show, check and upgrade the tables, and finish the move from harel."""
 
 import asyncio
-from dataclasses import asdict
+from typing import Any
 
 import typer
 
-from ..maintenance.schema_admin import DatabaseSchema, check_schema, finish_migration, read_schema
-from ..sql.migrations import needs_upgrade
-from ..sql.names import is_shared
-from ..sql.objects import LEGACY_TRIGGERS
-from ..texts.text import count, describe_queue
-from ..transport.connect import connect
-from .common.console import json_line, print_facts, print_result, print_text, redact_url
+from ..maintenance.schema_admin import AdminConnection, check_schema, with_admin_connection
+from ..maintenance.schema_upgrade import allows_harel, finish_move, plan_upgrade, queues_of_harel
+from ..migrations.upgrade import MB, Upgrade
+from ..sql import harel
+from ..sql.catalog import read_versions
+from ..sql.names import check_queue
+from ..sql.registry import UPGRADING
+from ..texts.text import describe_queue
+from .common.console import json_line, make_console, print_facts, print_result, print_text, redact_url
 from .common.database import resolve_database
 from .common.exit_codes import FAILED
-from .common.options import Json, OneQueue, Queue, Url
-from .common.text import suggest_command
+from .common.options import Json, OneQueue, Queue, Url, Yes
+from .common.text import confirm_or_exit, suggest_command
 
 schema = typer.Typer(name="schema", help="Show, check or upgrade the tables of a database.", no_args_is_help=True)
 
 
 @schema.command("show")
 def show_schema(url: Url = None, queue: Queue = None, json: Json = False) -> None:
-    """Show the queues of a database, the version of their tables, and whether old workers can use the default queue.
+    """Show the queues of a database, the version of their tables, and whether harel's publishers reach a queue.
 
-    Old workers are those of harel and the pure-Python transport. Use --queue prefix:harel for harel's tables.
+    Use --queue prefix:harel for the queue that was in harel's tables.
     """
-    where = resolve_database(url)
-    found = asyncio.run(read_schema(where, queue))
+    where, name = resolve_database(url), check_queue(queue or None)
+
+    async def read(database: AdminConnection) -> dict[str, Any]:
+        return {
+            "database": redact_url(where.url),
+            "queues": await read_versions(database),
+            "not_taken_over": await queues_of_harel(database),
+            "harel_publishers": await allows_harel(database, name),
+        }
+
+    found = asyncio.run(with_admin_connection(where, read))
     if json:
-        json_line({"database": redact_url(where.url)} | asdict(found))
+        json_line(found)
         return
-    queues = ", ".join(f"{name or '(default)'} (version {version})" for name, version in found.queues.items())
-    rows = {"database": redact_url(where.url), "queues": queues or "none"}
-    if (queue or "") in found.queues and is_shared(queue or None):
-        rows["old workers"] = _old_workers(found, where.is_rqlite)
-    elif found.plain:
-        rows["plain tables"] = "not upgraded yet; to use them, run `rqfast schema upgrade`"
+    queues = ", ".join(
+        f"{one or '(default)'} ({'upgrade not finished' if version == UPGRADING else f'version {version}'})"
+        for one, version in found["queues"].items()
+    )
+    rows = {"database": found["database"], "queues": queues or "none"}
+    if found["harel_publishers"]:
+        rows["harel"] = "its publishers are allowed"
+    if found["not_taken_over"]:
+        rows["not taken over"] = " ".join(map(_how_to_take_over, found["not_taken_over"]))
     print_facts(rows)
 
 
-def _old_workers(found: DatabaseSchema, is_rqlite: bool) -> str:
-    """Tell whether old workers can use the queue."""
-    if not found.triggers:
-        return "not allowed"
-    if len(found.triggers) < len(LEGACY_TRIGGERS):
-        missing = f"{len(LEGACY_TRIGGERS) - len(found.triggers)} of {len(LEGACY_TRIGGERS)}"
-        return f"not safe, {missing} triggers are missing; stop them and run `rqfast schema finish`"
-    if not is_rqlite:
-        return "allowed to publish, but not to claim"
-    return f"allowed, they are running {count(found.old_leases, 'message')}"
+def _how_to_take_over(queue: str) -> str:
+    prefix = harel.prefix_of(queue or None) or ""
+    return f"To use the queue in {harel.tables_of(prefix)[0]}, run {harel.upgrade_command(prefix)}."
 
 
 @schema.command("check")
 def check_tables(url: Url = None, queue: OneQueue = None, json: Json = False) -> None:
-    """Check that all tables, indexes, views and triggers of the stored version exist.
+    """Check that all tables, indexes, views and triggers exist.
 
     To check the data in them, use `rqfast verify`.
     """
@@ -76,37 +81,38 @@ def check_tables(url: Url = None, queue: OneQueue = None, json: Json = False) ->
 
 
 @schema.command("upgrade")
-def upgrade_schema(url: Url = None, json: Json = False) -> None:
-    """Upgrade the tables of all queues that an older rqfast has created.
+def upgrade_schema(url: Url = None, queue: OneQueue = None, yes: Yes = False, json: Json = False) -> None:
+    """Upgrade the tables of all queues that an older rqfast has created, or take over those of harel.
 
-    The tables of the pure-Python transport become the default queue. Old workers can continue to use them.
-
-    This also happens when a program opens a queue. It is safe to run the command again.
+    Afterwards, older processes and harel's workers cannot use these queues. So the command asks first if some still
+    run. Use --queue prefix:harel for harel's tables. It is safe to interrupt the command, and to run it again.
     """
     where = resolve_database(url)
-    found = asyncio.run(read_schema(where))
-    queues = [name for name in found.queues if needs_upgrade(found.version(name))] + [""] * found.plain
-    for name in queues:
-        connect(where.url, queue=name or None).close()
+    plan = asyncio.run(plan_upgrade(where, queue))
+    notes = make_console(stderr=json)
+    if plan.running:
+        print_text(" ".join(plan.running), notes)
+        confirm_or_exit(lambda: "They cannot use the queue afterwards. Upgrade anyway?", yes)
+    if where.is_rqlite and plan.needed >= 100 * MB:
+        print_text(f"Each node needs up to {plan.needed // MB:,} MB of free disk space.", notes)
+
+    async def upgrade(database: AdminConnection) -> None:
+        for name in plan.queues:
+            await Upgrade(database, name or None).run(lambda text: print_text(text, notes))
+
+    asyncio.run(with_admin_connection(where, upgrade, timeout=120))  # Some steps read or drop a whole index.
     text = "Nothing to do: there are no tables to upgrade."
-    if queues:
-        text = f"Upgraded the tables of {', '.join(map(describe_queue, queues))}."
-    print_result(json, {"upgraded": bool(queues)}, text)
+    if plan.queues:
+        text = f"Upgraded the tables of {', '.join(map(describe_queue, plan.queues))}."
+    print_result(json, {"upgraded": bool(plan.queues)}, " ".join([text, *map(_how_to_take_over, plan.left)]))
 
 
 @schema.command("finish")
 def finish_schema(url: Url = None, queue: Queue = None, json: Json = False) -> None:
-    """Finish the migration from harel or the pure-Python transport, after you have stopped the last old worker.
+    """Finish the move from harel or the pure-Python transport, after you have replaced its last publisher.
 
-    This removes the triggers that let old workers use the queue safely. It cannot be undone. It is safe to run the
-    command again.
+    Afterwards, its publishers fail. This cannot be undone. It is safe to run the command again.
     """
-    where = resolve_database(url)
-    found = asyncio.run(finish_migration(where, queue))
-    text = "Nothing to do: old workers cannot use this queue."
-    if found.triggers:
-        text = "Done. Old workers must not use this queue any more. Neither must old publishers."
-        if found.old_leases:
-            messages = count(found.old_leases, "message")
-            text += f"\nWarning: old workers were still running {messages}. Stop these workers now."
-    print_result(json, {"finished": bool(found.triggers), "old_leases": found.old_leases}, text)
+    is_done = asyncio.run(finish_move(resolve_database(url), queue))
+    text = "Nothing to do: the publishers of harel cannot reach this queue."
+    print_result(json, {"finished": is_done}, "Done. The publishers of harel now fail." if is_done else text)

@@ -1,14 +1,13 @@
 """`rqfast stats`: count the messages of a queue."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 
 from ..observe.metrics import count_by_state
 from ..texts.text import age, count
 from .common.console import json_line, print_facts, print_text
+from .common.database import open_to_read
 from .common.options import Json, Queue, Url
-from .common.queue_stats import read_stats
+from .common.pauses import describe_pauses
 
 
 def stats(url: Url = None, queue: Queue = None, json: Json = False) -> None:
@@ -18,7 +17,8 @@ def stats(url: Url = None, queue: Queue = None, json: Json = False) -> None:
     now, so at most one per group. "waiting" counts messages behind another message of their group, and those in paused
     groups. A group also counts as paused if only paused subscriptions serve it.
     """
-    found, pauses = read_stats(url, queue, with_pauses=not json)
+    with open_to_read(url, queue) as transport:
+        found, pauses = transport.stats(), [] if json else describe_pauses(transport)
     if json:
         json_line(asdict(found))
         return

@@ -1,7 +1,5 @@
 """`rqfast subscriptions`: list the subscriptions of a queue and what waits for them."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 
 from ..texts.text import age
@@ -9,7 +7,7 @@ from ..transport.operating.backlogs import SubscriptionStats, count_backlogs
 from ..transport.operating.operator_api import OperatorApi
 from ..transport.operating.subscriptions import read_subscriptions
 from .common.console import Column, print_list, print_text
-from .common.database import name_of, open_queue
+from .common.database import is_closed_file, name_of, open_queue, open_to_read
 from .common.options import Json, Queue, Url
 from .common.text import suggest_command
 
@@ -40,7 +38,8 @@ def subscriptions(url: Url = None, queue: Queue = None, json: Json = False) -> N
     The backlog is all messages of the groups that a subscription serves. A subscription stays in the list for a week
     after its last worker has ended, and as long as it is paused.
     """
-    with open_queue(url, queue) as transport:
+    # Operators look at their pauses before they start new workers, when an upgrade locks out no running process.
+    with (open_queue if is_closed_file(url) else open_to_read)(url, queue) as transport:
         queue = name_of(transport)
         found = count_backlogs(transport, read_subscriptions(transport, all_pauses=True))
         is_paused = OperatorApi(transport).settings().is_paused

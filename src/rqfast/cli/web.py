@@ -1,7 +1,5 @@
 """`rqfast web`: serve the web page of a queue."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -13,8 +11,8 @@ import typer
 
 from ..arguments.database_url import DatabaseUrl
 from ..errors import ConfigError, RqfastError
-from ..maintenance.schema_admin import read_schema
-from ..sql.migrations import needs_upgrade
+from ..maintenance.schema_admin import list_queues
+from ..sql.registry import needs_upgrade
 from ..texts.extras import how_to_install
 from .common.console import print_text
 from .common.database import resolve_database
@@ -73,11 +71,9 @@ def web(
 def _first_queue(where: DatabaseUrl) -> str | None:
     """Return the queue that the page starts with if the database has no default queue."""
     with suppress(RqfastError):
-        schema = asyncio.run(read_schema(where))
-        if "" not in schema.queues:
-            # Opening upgrades this queue. That is only meant if there is no other one.
-            current = (name for name in schema.queues if not needs_upgrade(schema.version(name)))
-            return next(iter(schema.queues) if len(schema.queues) == 1 else current, None)
+        versions = asyncio.run(list_queues(where))
+        if "" not in versions:
+            return min(versions, key=lambda name: needs_upgrade(versions[name]), default=None)
     return None
 
 

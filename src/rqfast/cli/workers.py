@@ -1,14 +1,12 @@
 """`rqfast workers`: list the processes that run a worker."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import asdict
 
 from ..texts.text import age, brief, count
 from ..transport.operating.operator_api import OperatorApi, Unserved
 from .common.console import Column, print_list, print_text
-from .common.database import open_queue
+from .common.database import open_to_read
 from .common.options import Json, Queue, Url
 from .common.pauses import describe_pauses
 
@@ -39,7 +37,7 @@ def workers(url: Url = None, queue: Queue = None, json: Json = False) -> None:
     Each reports once a minute, so a killed one stays in the list for up to three minutes. Programs that call `claim`
     themselves are not listed.
     """
-    with open_queue(url, queue) as transport:
+    with open_to_read(url, queue) as transport:
         found = transport.workers()
         unserved = Unserved() if json else OperatorApi(transport).unserved()
         pauses = [] if json else describe_pauses(transport)

@@ -1,7 +1,5 @@
 """One client's connection to the hub."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """The process of the hub."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable
@@ -11,7 +9,6 @@ from typing import Any
 from ..backends.base import Backend
 from ..backends.hub.frames import HEARTBEAT, PROTOCOL
 from ..errors import ConfigError
-from ..sql.migrations import SCHEMA_VERSION
 from ..texts.text import describe_queue
 from .connection import ClientConnection
 from .merger import Counts, Merger
@@ -102,7 +99,7 @@ class Hub:
         Raises:
             RqfastError: the client has another version or another database, or the queue cannot be opened.
         """
-        if (hello["protocol"], hello["tables"]) != (PROTOCOL, SCHEMA_VERSION):
+        if hello["protocol"] != PROTOCOL:
             raise ConfigError("the hub and this process have different versions of rqfast; restart the older one")
         queue = hello["queue"]
         if queue not in self._mergers and len(self._mergers) >= MAX_QUEUES:

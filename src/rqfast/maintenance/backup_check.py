@@ -1,15 +1,13 @@
 """Check a copy of a database, although Python's SQLite may lack some of the SQL that its user wrote."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..sql import read_statements
+from ..sql.loader import FILES
 
-SQL: dict[str, str] = read_statements("backup.sql")[0]
+SQL: dict[str, str] = FILES.templates("backup.sql")
 UNREADABLE = "malformed database schema"
 # Every supported SQLite understands these objects, so any problem with them is damage.
 _OURS = re.compile(r"(rqfast|sqlite)_.*|(.*_transport_)?(messages|groups)")

@@ -1,20 +1,19 @@
 """Carry the ids and fences of a database over into the backup that replaces it, so that none is used twice."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeAlias
 
 from ..backends.sqlite.errors import is_busy
 from ..errors import ConfigError, SchemaError, StatementError
+from ..migrations.old_tables import migration_statements
 from ..sql import Statements
+from ..sql.catalog import Rows, Statement
 from ..sql.names import check_queue
 from .file_backup import SQL, Damaged, opened
-from .schema_admin import AdminConnection, Rows, Statement
+from .schema_admin import AdminConnection
 
 # Programs may publish and claim between the reading of the counters and the restore. rqlite cannot do both in one
 # transaction, and neither can SQLite's backup API. So each counter skips this many numbers.
@@ -22,7 +21,7 @@ MARGIN = 1_000_000
 REGISTRY: str = Statements(None).opening["registry_read"]
 
 # Returns no rows if a table is missing or damaged. A restore must work for such a database too.
-Read: TypeAlias = Callable[[Statement], Awaitable[Rows]]
+type Read = Callable[[Statement], Awaitable[Rows]]
 
 
 async def cluster_counters(database: AdminConnection) -> Rows:
@@ -65,7 +64,8 @@ def raise_counters(copy: Path, counters: Rows) -> None:
             db.execute(SQL["counters_created"])
         db.executemany(SQL["counter_add"], counters)
         db.executemany(SQL["counter_raise"], counters)
-        for statements in _queues(db.execute(REGISTRY).fetchall() if "rqfast_schema" in tables else []):
+        registry = db.execute(REGISTRY).fetchall() if "rqfast_schema" in tables else []
+        for statements in map(Statements, _queues(registry)):
             if statements.names["state"] in tables:
                 db.execute(statements.backup["turn_raise"])
         db.execute("COMMIT")
@@ -73,14 +73,16 @@ def raise_counters(copy: Path, counters: Rows) -> None:
 
 async def _counters(read: Read) -> Rows:
     counters = await read([SQL["counters_kept"]])
-    for statements in _queues(await read([REGISTRY])):
-        for name in ("counter_of_ids", "counter_of_turns"):
-            counters += await read([statements.backup[name], MARGIN])
+    for queue in _queues(await read([REGISTRY])):
+        # The tables of an older version count under the names that their upgrade will give them.
+        for texts in (Statements(queue).backup, migration_statements(queue)):
+            for name in ("counter_of_ids", "counter_of_turns"):
+                counters += await read([texts[name], MARGIN])
     return counters
 
 
-def _queues(registry: Rows) -> Iterator[Statements]:
-    """Yield the statements of each queue. A damaged registry can have invalid names."""
+def _queues(registry: Rows) -> Iterator[str | None]:
+    """Yield each queue. A damaged registry can have invalid names."""
     for queue, _ in registry:
         with suppress(ConfigError):
-            yield Statements(check_queue(queue or None))
+            yield check_queue(queue or None)

@@ -1,19 +1,16 @@
-"""Administration of a database: inspect and drop queues, and end support for legacy workers.
+"""Administration of a database: inspect and drop queues.
 
 It opens no queue and creates no tables. The functions raise `SchemaError` if the file or queue is missing, and the
 errors of `connect`.
 """
 
-from __future__ import annotations
-
+import asyncio
 import os
 import sqlite3
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeVar
-
-import orjson
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
 from ..arguments.database_url import DISCOVER_VARIABLE, DatabaseUrl, is_on, parse_nodes, sqlite_path
 from ..backends.base import ReadFunction
@@ -22,140 +19,84 @@ from ..backends.sqlite.permissions import explain_permissions
 from ..backends.sqlite.reserve import NO_LOAD, Reserve, Steps
 from ..backends.sqlite.shrink import shrink_now
 from ..errors import ConfigError, SchemaError
-from ..sql import Statements, harel, migrations
-from ..sql.definitions import Definition, all_names, definitions, is_lost_query
-from ..sql.names import check_queue, is_shared, table_names
-from ..sql.objects import CURRENT, LEGACY_TABLES, LEGACY_TRIGGERS, Version
+from ..sql import Statements, harel, registry
+from ..sql.catalog import Rows, Statement, Tables, missing_objects, read_objects, read_versions
+from ..sql.definitions import definitions
+from ..sql.names import check_queue, harel_prefix
+from ..sql.objects import SCHEMA_VERSION
 
 if TYPE_CHECKING:
     from ..backends.rqlite.http.client import RqliteClient
 
-T = TypeVar("T")
-Rows = list[list[Any]]
-Statement = Sequence[Any]
 
 TIMEOUT = 10.0
 
 
 @dataclass(frozen=True)
-class DatabaseSchema:
-    """The queues in a database.
-
-    Attributes:
-        queues: schema version by name. "" is the default queue.
-        triggers: triggers that keep legacy workers in order. `finish_migration` removes them.
-        old_leases: number of messages that legacy workers hold.
-        plain: whether there are legacy tables that rqfast has not taken over yet.
-        revisions: by name, the revision of that version. A revision only adds things.
-    """
-
-    queues: dict[str, int]
-    triggers: list[str]
-    old_leases: int
-    plain: bool = False
-    revisions: dict[str, int] = field(default_factory=dict, kw_only=True)
-
-    def version(self, queue: str) -> Version:
-        """Return the version of a queue with its revision."""
-        return Version(self.queues[queue], self.revisions[queue])
-
-
-@dataclass(frozen=True)
-class AdminConnection:
+class AdminConnection(Tables):
     """Reads and writes for any backend. `rqlite` is the HTTP client, if there is one."""
 
-    read: Callable[[Statement], Awaitable[Rows]]
-    write: Callable[[Sequence[Statement]], Awaitable[None]]
     rqlite: RqliteClient | None = None
 
 
-async def read_schema(where: DatabaseUrl, queue: str | None = None) -> DatabaseSchema:
-    """Return the schema. Triggers and old leases are those of `queue`."""
-    name = check_queue(queue or None)
-    async with _admin_connection(where) as database:
-        return await _read_schema(database, name)
+async def list_queues(where: DatabaseUrl) -> dict[str, int]:
+    """Return the versions of the queues by their names. "" is the default queue."""
+    return await with_admin_connection(where, read_versions)
 
 
-async def finish_migration(where: DatabaseUrl, queue: str | None = None) -> DatabaseSchema:
-    """End support for legacy workers. Drop their triggers and return the previous schema. May be repeated."""
-    name = check_queue(queue or None)
-    async with _admin_connection(where) as database:
-        schema = await _read_schema(database, name)
-        migrations.stored_version(list(schema.queues.items()), name, create=False)
-        if schema.triggers:
-            await database.write([[text] for text in Statements(name).drop_compat.values()])
-        return schema
+def refuse_old_file(where: DatabaseUrl, queue: str | None) -> None:
+    """Raise `SchemaError` if opening this queue would upgrade a file, and so lock out its older processes.
+
+    None is the default queue, or else the only one.
+    """
+    versions: dict[str, int] = {}
+    if not where.is_rqlite:
+        with suppress(SchemaError):  # Opening explains what is wrong.
+            versions = asyncio.run(list_queues(where))
+    name = next(iter(versions)) if queue is None and len(versions) == 1 else queue or ""
+    if registry.needs_upgrade(versions.get(name, SCHEMA_VERSION)):
+        registry.check_version(versions, name or None)
 
 
 async def check_schema(where: DatabaseUrl, queue: str | None = None) -> dict[str, list[str]]:
     """Return the schema problems by queue. With `queue`, check only that one ("" is the default queue)."""
     async with _admin_connection(where) as database:
-        schema = await _read_schema(database, None)
-        if queue is not None:
-            migrations.stored_version(list(schema.queues.items()), check_queue(queue or None), create=False)
-        names = list(schema.queues) if queue is None else [queue]
-        return {name: await _find_problems(database, name, schema.version(name)) for name in names}
-
-
-async def _find_problems(database: AdminConnection, queue: str, version: Version) -> list[str]:
-    if version.number > migrations.SCHEMA_VERSION:
-        return [f"the tables have version {version.number}, this rqfast needs {migrations.SCHEMA_VERSION}"]
-    statements = Statements(queue or None)
-    existing = await read_objects(database, statements)
-    missing = [one.name for one in await missing_objects(database, statements, version, existing)]
-    columns = await database.read([statements.opening["columns"]])
-    missing += [f"column {name}" for name in migrations.missing_columns((row[0] for row in columns), version)]
-    return [f"{name} is missing" for name in missing]
+        versions = await read_versions(database)
+        problems: dict[str, list[str]] = {}
+        for name in versions if queue is None else [check_queue(queue or None) or ""]:
+            if versions.get(name, 0) > SCHEMA_VERSION and not registry.needs_upgrade(versions[name]):
+                problems[name] = [f"the tables have version {versions[name]}, this rqfast needs {SCHEMA_VERSION}"]
+                continue
+            registry.check_version(versions, name or None)
+            statements = Statements(name or None)
+            missing = await missing_objects(database, statements, await read_objects(database, statements))
+            problems[name] = [f"{one.name} is missing" for one in missing]
+        return problems
 
 
 async def warn_of_harel(database: AdminConnection, queues: Collection[str]) -> None:
     """Warn if tables of harel hold messages, and are not those of these queues."""
-    prefixes = [row[0] for row in await database.read([Statements(None).opening["harel_there"]])]
-    for prefix in harel.unserved(prefixes, queues):
-        if (await database.read([harel.in_use(prefix)]))[0][0]:
-            harel.warn_of_messages(prefix)
-
-
-async def read_objects(database: AdminConnection, statements: Statements) -> dict[str, str]:
-    """Return the SQL text of a queue's tables, indexes, views and triggers, by their names."""
-    return {row[0]: row[1] for row in await database.read([statements.opening["definitions"], all_names(statements)])}
-
-
-async def missing_objects(
-    database: AdminConnection, statements: Statements, version: Version, existing: Mapping[str, str]
-) -> list[Definition]:
-    """Return the objects that a queue of `version` needs now, and that are not in `existing`."""
-    known = definitions(statements, version, in_file=database.rqlite is None)
-    absent = [one for one in known if one.name not in existing]
-    missing = [one for one in absent if not one.declared.is_optional]
-    tables = [one for one in known if one.declared.kind == "table" and one.declared.name not in LEGACY_TABLES]
-    # The conditions need sound tables, and a newer revision may have other conditions.
-    if version > CURRENT or any(existing.get(one.name) != one.text for one in tables):
-        return missing
-    allows_old_workers = any(name in existing for name in migrations.triggers(statements))
-    for one in absent:
-        if one.declared.needed_if:
-            if (await database.read(is_lost_query(statements, one)))[0][0]:
-                missing.append(one)
-        elif allows_old_workers and one.declared.name in LEGACY_TRIGGERS:
-            missing.append(one)
-    return missing
+    for one in harel.unserved(harel.parse(await database.read([Statements(None).opening["harel_there"]])), queues):
+        if (await database.read([one.in_use]))[0][0]:
+            harel.warn_of_messages(one.prefix)
 
 
 async def drop_queue(where: DatabaseUrl, queue: str) -> None:
     """Drop a named queue and all its messages. Do nothing if it does not exist."""
-    if is_shared(check_queue(queue)):
+    if check_queue(queue) is None or harel_prefix(queue) is not None:
         raise ConfigError("the default queue and the tables of harel cannot be dropped")
     async with _admin_connection(where) as database:
-        if not (await database.read([Statements(None).opening["registry_there"]]))[0][0]:
+        if queue not in (versions := await read_versions(database)):
             return
-        drops = [one.drop for one in definitions(Statements(queue)) if one.declared.kind in ("table", "view")]
-        await database.write([["DELETE FROM rqfast_schema WHERE queue=?", queue], *([text] for text in drops)])
+        registry.check_version(versions, queue)
+        statements = Statements(queue)
+        drops = [[one.drop] for one in definitions(statements) if one.declared.kind in ("table", "view")]
+        await database.write([[statements.opening["registry_remove"], queue], *drops])
     if not where.is_rqlite:
         shrink_now(sqlite_path(where.url))
 
 
-async def with_read_access(where: DatabaseUrl, work: Callable[[ReadFunction], Awaitable[T]]) -> T:
+async def with_read_access[T](where: DatabaseUrl, work: Callable[[ReadFunction], Awaitable[T]]) -> T:
     """Run `work` with a function that reads user tables."""
     async with _admin_connection(where) as database:
 
@@ -165,23 +106,7 @@ async def with_read_access(where: DatabaseUrl, work: Callable[[ReadFunction], Aw
         return await work(read)
 
 
-async def _read_schema(database: AdminConnection, queue: str | None) -> DatabaseSchema:
-    statements = Statements(queue)
-    opening = statements.opening
-    registry: Rows = []
-    if (await database.read([opening["registry_there"]]))[0][0]:
-        registry = await database.read([opening["registry_versions"]])
-    queues = {row[0]: row[1] for row in registry}
-    names = orjson.dumps(migrations.triggers(statements)).decode()
-    triggers = [row[0] for row in await database.read([opening["objects"], names])]
-    old_leases = (await database.read([opening["old_leases"]]))[0][0] if (queue or "") in queues else 0
-    tables = table_names(None)
-    plain = orjson.dumps([tables["messages"], tables["groups"]]).decode()
-    is_plain = "" not in queues and len(await database.read([opening["objects"], plain])) > 1
-    return DatabaseSchema(queues, triggers, old_leases, is_plain, revisions={row[0]: row[2] for row in registry})
-
-
-async def with_admin_connection(
+async def with_admin_connection[T](
     where: DatabaseUrl, work: Callable[[AdminConnection], Awaitable[T]], timeout: float = TIMEOUT
 ) -> T:
     """Run `work`. Each read or write may take `timeout` seconds."""

@@ -13,9 +13,12 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import REGISTRY, Collector, CollectorRegistry
 
 from ..arguments import validation
+from ..arguments.database_url import parse_database_url
 from ..errors import ConfigError, RqfastError
 from ..interrupts import raise_interrupt
+from ..maintenance.schema_admin import refuse_old_file
 from ..messages import Stats
+from ..sql.names import queue_of
 from ..texts.redaction import redact_options, redact_url
 from ..transport.connect import connect
 from ..transport.operating.backlogs import SubscriptionStats, count_backlogs
@@ -139,6 +142,7 @@ class _StatsReader:
             start = time.monotonic()
             if self._transport is None and not self._closed:
                 url, options = self._open
+                refuse_old_file(parse_database_url(url), queue_of(options.get("queue"), options.get("prefix")) or "")
                 self._transport = connect(url, **options)
             if self._closed or self._transport is None:
                 # The collector was closed while the transport was opened.

@@ -1,5 +1,5 @@
 """The SQL statements of rqfast. The .sql files here explain them. They are rendered for each queue."""
 
-from .statements import Statements, read_statements
+from .statements import Statements
 
-__all__ = ["Statements", "read_statements"]
+__all__ = ["Statements"]

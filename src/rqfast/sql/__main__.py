@@ -1,7 +1,5 @@
 """Prints statements as they are sent, with their size and query plan. For people who change the SQL."""
 
-from __future__ import annotations
-
 import argparse
 import difflib
 import re
@@ -12,10 +10,9 @@ from contextlib import closing
 from .._core import for_prefix
 from ..errors import ConfigError
 from .loader import FILES, Block
-from .migrations import upgrade_statements
 from .names import check_queue
 from .objects import numbered
-from .paused_subscriptions import PAUSES_TABLE
+from .registry import creating
 from .statements import Statements
 from .task_results import RESULTS_TABLE
 
@@ -24,28 +21,18 @@ PREFIX = "order-"
 
 
 def _rendered(statements: Statements) -> list[tuple[Block, str]]:
-    sources = {
-        "queue/": statements.queue,
-        "operate/": statements.operate,
-        "schema.sql": statements.schema,
-        "compat.sql": statements.compat,
-        "opening.sql": statements.opening,
-        "verify.sql": statements.verify,
-        "backup.sql": statements.backup,
-    }
     return [
-        (block, for_prefix(numbered(texts[name], len(PREFIX)), f'["{PREFIX}"]') if source == "queue/" else texts[name])
-        for source, texts in sources.items()
-        for name, block in FILES.blocks(source).items()
-        if name in texts
+        (FILES.blocks(source)[name], for_prefix(numbered(text, len(PREFIX)), f'["{PREFIX}"]'))
+        for source in ("queue/", "operate/", "schema.sql", "opening.sql", "verify.sql", "backup.sql")
+        for name, text in statements.render(source).items()
     ]
 
 
 def _create_queue(db: sqlite3.Connection, statements: Statements, queue: str | None) -> None:
-    for statement, *parameters in upgrade_statements(statements, queue):
+    for statement, *parameters in creating(statements, queue):
         db.execute(str(statement), parameters)
     # Some tables and indexes are created by the first call that needs them. This ANALYZE creates an empty sqlite_stat1.
-    for text in (PAUSES_TABLE, RESULTS_TABLE, "ANALYZE sqlite_master"):
+    for text in (RESULTS_TABLE, "ANALYZE sqlite_master"):
         db.executescript(text)
     for _, text in _rendered(statements):
         if re.match(r"CREATE (TABLE|INDEX|VIEW|TRIGGER(?=.* INSTEAD OF )) IF NOT EXISTS ", text):
@@ -67,7 +54,7 @@ def _plan(db: sqlite3.Connection, text: str) -> Iterator[str]:
 
 def _describe(db: sqlite3.Connection, block: Block, text: str) -> str:
     lines = [f"-- {block.name} in {block.file}, {len(text.encode())} bytes", text]
-    if not text.startswith(("CREATE ", "ALTER ", "DROP ")):
+    if not text.startswith(("CREATE ", "DROP ")):
         try:
             lines += [f"-- plan of SQLite {sqlite3.sqlite_version}, without statistics", *_plan(db, text)]
         except sqlite3.Error as error:

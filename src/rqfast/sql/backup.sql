@@ -12,7 +12,7 @@ INSERT OR REPLACE INTO rqfast_database(one,id) VALUES(1,:id)
 -- fragment: turn_counter
 -- A restore keeps the turn of a queue, which is its last fence, under this name in sqlite_sequence. A row there needs
 -- no table, and SQLite continues from it when the table is created. So a queue that the backup lacks continues too.
-'{messages_raw}'||' turn'
+'{messages}'||' turn'
 
 -- fragment: kept_turn
 ifnull((SELECT seq FROM sqlite_sequence WHERE name={turn_counter}),0)
@@ -20,7 +20,7 @@ ifnull((SELECT seq FROM sqlite_sequence WHERE name={turn_counter}),0)
 -- name: counter_of_ids
 -- parameters: margin
 -- A damaged counter must not get into the restored queue.
-SELECT '{messages_raw}' AS name,seq+:margin AS seq FROM (SELECT {last_seq} AS seq)
+SELECT '{messages}' AS name,seq+:margin AS seq FROM (SELECT {last_seq} AS seq)
 WHERE typeof(seq)='integer' AND seq<{TOO_LARGE}
 
 -- name: counter_of_turns
@@ -28,11 +28,10 @@ WHERE typeof(seq)='integer' AND seq<{TOO_LARGE}
 SELECT {turn_counter} AS name,turn+:margin AS seq FROM {state} WHERE typeof(turn)='integer' AND turn<{TOO_LARGE}
 
 -- name: counters_kept
--- What an earlier restore has left for queues that do not exist yet, or that still have only their legacy tables.
+-- What an earlier restore has left for queues that do not exist yet, or that are not upgraded yet.
 SELECT name,seq FROM sqlite_sequence
 WHERE typeof(seq)='integer' AND seq<{TOO_LARGE} AND (
-    name GLOB '*messages turn'
-    OR name GLOB '*messages' AND name NOT IN (SELECT name FROM sqlite_master WHERE sql NOT GLOB '*lock_expiry*')
+    name GLOB 'rqfast_*messages turn' OR name GLOB 'rqfast_*messages' AND name NOT IN (SELECT name FROM sqlite_master)
 )
 
 -- name: counters_there

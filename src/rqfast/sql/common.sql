@@ -1,6 +1,6 @@
 -- Constants and fragments that several files use. docs/internals/sql.md explains the notation.
 --
--- {messages}, {groups} and so on are the quoted tables, indexes and views of one queue (schema.sql). Times are REAL
+-- {messages}, {groups} and so on are the tables, indexes and views of one queue (schema.sql). Times are REAL
 -- seconds of the queue's clock. No statement uses the server's time, random numbers or row order, so every node makes
 -- the same change.
 --
@@ -58,21 +58,16 @@ max(:now,{t})
 
 -- fragment: last_seq
 -- The last assigned seq.
-coalesce((SELECT seq FROM sqlite_sequence WHERE name='{messages_raw}'),0)
+coalesce((SELECT seq FROM sqlite_sequence WHERE name='{messages}'),0)
 
 -- fragment: noted
 -- What this request has saved in the column {x} of its lane.
 (SELECT {x} FROM {lane} WHERE lane=:lane)
 
--- fragment: first_fields
--- The fields with which new and claimed rows begin. {x} is the table, with a dot. Never add to them, because released
--- clients know the positions behind them, in the rows of hubs and in the view {offered}.
--- ("key" is quoted, or rqlite v8 would not recognize RETURNING.)
-{x}seq,{x}group_id,{x}event,{x}rank,{x}headers,{x}published_at,{x}"key"
-
 -- fragment: fields
--- All that is copied and shown of each message, in the order of `FIELDS` in core/requests/wire.pxi. Add new ones here.
-{first_fields({x})}
+-- All that is copied and shown of each message, in the order of `FIELDS` in core/requests/wire.pxi. {x} is the table,
+-- with a dot. ("key" is quoted, or rqlite v8 would not recognize RETURNING.)
+{x}seq,{x}group_id,{x}event,{x}rank,{x}headers,{x}published_at,{x}"key"
 
 -- fragment: head
 -- The first message of group g in claim order, as k.

@@ -1,7 +1,5 @@
 """Reads the .sql files, and makes their statements short. docs/internals/sql.md has the rules."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from itertools import chain
@@ -13,7 +11,8 @@ from ..texts.extras import missing_data
 
 # The .sql files in each folder. With this list, an installation that lacks one can say which.
 _FILE_NAMES = {
-    "": "backup common compat old_stats opening schema space user_table verify",
+    "": "backup common harel opening schema space user_table verify",
+    "migrations/": "moving to_5",
     "operate/": (
         "blockers calls dead_letters find groups history imports limits pause paused_groups prune ready "
         "remove replay schedules states stats steps subscriptions suspects tasks timers workers"

@@ -1,16 +1,14 @@
 """Checks and quotes the names of a queue's tables and indexes. No other module creates identifiers."""
 
-from __future__ import annotations
-
 import re
 
 from ..errors import ConfigError
-from .objects import NUMBER, OBJECTS
+from .objects import NUMBER, OBJECTS, SCHEMA_VERSION
 
 _QUEUE = re.compile(r"[a-z][a-z0-9_]{0,23}")
 # The same check as in harel, but without the names of rqfast's and SQLite's tables.
 _PREFIX = re.compile(r"(?!rqfast|sqlite)[a-z_][a-z0-9_]{0,29}", re.IGNORECASE | re.ASCII)
-# The queue in harel's tables is called "prefix:harel", in the registry as well as for operators.
+# The queue that was harel's is called "prefix:harel", in the registry as well as for operators.
 _IN_HAREL = "prefix:"
 
 
@@ -53,13 +51,8 @@ def queue_of(queue: str | None, prefix: str | None) -> str | None:
 
 
 def harel_prefix(queue: str | None) -> str | None:
-    """Return the prefix of harel's tables if the queue is in such tables, else None."""
+    """Return the prefix of harel's tables if the queue replaces such tables, else None."""
     return queue.removeprefix(_IN_HAREL) if queue is not None and queue.startswith(_IN_HAREL) else None
-
-
-def is_shared(queue: str | None) -> bool:
-    """Return True if legacy workers can reach this queue."""
-    return queue is None or harel_prefix(queue) is not None
 
 
 def quote(name: str) -> str:
@@ -68,19 +61,14 @@ def quote(name: str) -> str:
 
 
 def table_names(queue: str | None) -> dict[str, str]:
-    """Return the real name (not yet quoted) of each table, index, view and trigger of a queue.
+    """Return the real name of each table, index, view and trigger of a queue. None needs quotes.
 
-    The default queue uses the tables of the legacy client, `messages` and `groups`. A queue in harel's tables uses
-    harel's two. Its other tables begin with `rqfast__`, which no named queue does. Every other queue has its own
-    prefix.
+    The names begin with the version. No name of a queue begins with a digit, so processes of other versions find none
+    of their tables. Likewise, no named queue has the second underscore of a queue that was harel's.
     """
     harel = harel_prefix(queue)
-    prefix = "rqfast_" if queue is None else f"rqfast_{queue}_" if harel is None else f"rqfast__{harel}_"
+    prefix = f"rqfast_{SCHEMA_VERSION}_" + ("" if queue is None else f"{queue}_" if harel is None else f"_{harel}_")
     names = {name: prefix + name + (f"_{NUMBER}" if one.is_numbered else "") for name, one in OBJECTS.items()}
-    if queue is None:
-        names["messages"], names["groups"] = "messages", "groups"
-    elif harel is not None:
-        names["messages"], names["groups"] = f"{harel}_transport_messages", f"{harel}_transport_groups"
     # SQLite itself names the index of the primary key.
     names["g_key"] = f"sqlite_autoindex_{names['groups']}_1"
     return names

@@ -5,16 +5,18 @@
 SELECT count(*) FROM sqlite_master WHERE type='table' AND name='rqfast_schema'
 
 -- name: harel_there
--- The prefixes of harel's tables, from version 0.7 on. '' stands for its older tables, until rqfast takes them over.
-SELECT substr(m.name,1,length(m.name)-19)  -- without "_transport_messages"
+-- The tables of harel (harel.py): their prefix, whether only harel has used them, and whether they are just the stubs
+-- of harel.sql. '' stands for the bare names from before harel 0.7, until rqfast takes them over.
+SELECT substr(name,1,max(0,length(name)-19)) AS prefix  -- without "_transport_messages"
+    ,sql GLOB '*lock_expiry*' AND sql NOT GLOB '*published_at*' AS is_plain
+    ,sql GLOB '*CHECK(0)*'
 FROM sqlite_master m
-WHERE m.type='table' AND m.name GLOB '?*_transport_messages'
-    AND m.name NOT GLOB 'rqfast_*'  -- The name of a queue can end with "_transport".
-    AND EXISTS(SELECT 1 FROM sqlite_master g WHERE g.name=substr(m.name,1,length(m.name)-19)||'_transport_groups')
-UNION ALL
-SELECT '' FROM sqlite_master
-WHERE type='table' AND name='messages' AND sql GLOB '*lock_expiry*'
-    AND NOT EXISTS(SELECT 1 FROM sqlite_master WHERE name='rqfast_state')
+WHERE type='table' AND (name GLOB '?*_transport_messages' OR name='messages' AND is_plain)
+    AND name NOT GLOB 'rqfast_*'  -- The name of a queue can end with "_transport".
+    AND EXISTS(
+        SELECT 1 FROM sqlite_master g
+        WHERE g.name=substr(m.name,1,length(m.name)-8)||'groups' AND g.sql GLOB '*last_claimed_at*'
+    )
 ORDER BY 1
 
 -- name: registry_read
@@ -26,37 +28,14 @@ SELECT queue,version FROM rqfast_schema ORDER BY queue
 -- 1 if the queue ?1 is here. NULL means any queue.
 SELECT EXISTS(SELECT 1 FROM rqfast_schema WHERE queue=coalesce(:queue,queue))
 
--- name: registry_versions
--- The same with their revisions. An older registry has no such column. The name then means the 0 of the outer query.
-SELECT queue,version,(SELECT revision FROM rqfast_schema stored WHERE stored.queue=fallback.queue)
-FROM (SELECT queue,version,0 AS revision FROM rqfast_schema) fallback
-ORDER BY queue
-
--- name: registry_step
--- parameters: queue, old, new
--- Start an upgrade. If another process was faster, NOT NULL fails and rolls everything back.
-UPDATE rqfast_schema SET version=iif(version=:old,:new,NULL) WHERE queue=:queue
-
--- name: revision_step
--- parameters: queue, old, new
--- The same for the revision.
-UPDATE rqfast_schema SET revision=iif(revision=:old,:new,NULL) WHERE queue=:queue
+-- name: registry_remove
+-- parameters: queue
+DELETE FROM rqfast_schema WHERE queue=:queue
 
 -- fragment: of_queue
 -- The objects that have one of the names, and the indexes and triggers on them.
 FROM sqlite_master
 WHERE (name IN (SELECT value FROM json_each(:names)) OR tbl_name IN (SELECT value FROM json_each(:names)))
-
--- name: existing
--- parameters: names
--- What an upgrade depends on: the objects of the queue, and the columns of the registry.
-SELECT name {of_queue}
-UNION ALL SELECT 'rqfast_schema.'||name FROM pragma_table_info('rqfast_schema')
-
--- name: existing_guard
--- parameters: names, count, queue
--- Fail like registry_step if a running client has created or dropped an optional object since they were read.
-UPDATE rqfast_schema SET version=NULL WHERE queue=:queue AND :count<>(SELECT count(*) {of_queue})
 
 -- name: definitions
 -- parameters: names
@@ -72,15 +51,6 @@ SELECT NOT EXISTS(SELECT 1 FROM sqlite_master WHERE name=:name)
 -- parameters: names
 -- Which of these names exist.
 SELECT name FROM sqlite_master WHERE name IN (SELECT value FROM json_each(:names)) ORDER BY name
-
--- name: columns
--- Columns of the two tables shared with legacy clients.
-SELECT name FROM pragma_table_info('{messages_raw}') UNION ALL SELECT name FROM pragma_table_info('{groups_raw}')
-
--- name: old_leases
--- Live leases of legacy workers, by the queue's time.
-SELECT count(*) FROM {messages} INDEXED BY {m_lock}
-WHERE locked_by IS NOT NULL AND locked_by NOT GLOB {OUR_TOKEN} AND locked_by<>{PARKED} AND lock_expiry>={t}
 
 -- fragment: held
 -- True if a jump of the queue's time would affect a lease, a parked message or a delay.

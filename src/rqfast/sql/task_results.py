@@ -1,10 +1,6 @@
 """SQL for the table in which adapters save what a task has returned. It is next to the queue's tables."""
 
-from __future__ import annotations
-
 from typing import Any
-
-from .names import quote
 
 # How long results are kept by default, in seconds.
 KEEP_RESULTS = 7 * 24 * 3600
@@ -42,4 +38,4 @@ def save_result(task: str, result: str, now: float, keep: float, longest: float 
 
 def waiting_task(messages: str) -> str:
     """Return the query for a task by its id. It runs in the user's transaction, which alone sees a new task."""
-    return f"SELECT event FROM {quote(messages)} WHERE key=?"
+    return f"SELECT event FROM {messages} WHERE key=?"

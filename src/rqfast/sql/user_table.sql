@@ -4,7 +4,7 @@
 
 -- name: outcome
 -- Same as in queue/outcome.sql. One more column is appended.
-UPDATE {state} SET busy=0 RETURNING {of_lane},t,{plain_hint}
+UPDATE {state} SET turn=turn RETURNING {of_lane},t,{plain_hint}
 
 -- name: outcome_again
 -- The same, read after a lost reply, with a simple hint. One more column and this_lane are appended.

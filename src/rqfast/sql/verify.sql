@@ -3,8 +3,7 @@
 -- Each check returns invalid rows: their total number, a subject (a group, a seq, ..) and two details, a and b.
 -- verify/checks.py has the text for them. Tokens and payloads are never read.
 --
--- `verify` does not upgrade. On tables older than its header `since`, a statement is skipped, or replaced by the one
--- whose name ends with _before.
+-- parameters: start, skip, rows
 
 -- fragment: TOO_LARGE
 -- 2**53. A queue never counts this far.
@@ -29,8 +28,9 @@ FROM (SELECT rowid AS r,group_id AS id,ready_at AS at,{x} AS due FROM {groups})
 WHERE due<>{EMPTY} AND at<>{LIMITED} AND at>max(due,{t})
 
 -- fragment: waits_in_vain
--- Group g waits for a limit that lets no group continue.
-g.waits_for IS NOT NULL AND g.paused=0 AND (SELECT l.again FROM {limits} l WHERE l.prefix=g.waits_for) IS NULL
+-- Group g waits for a limit that lets no group continue. The timers free the groups of one that has ended.
+g.waits_for IS NOT NULL AND g.paused=0
+    AND NOT EXISTS(SELECT 1 FROM {limits} l WHERE l.prefix=g.waits_for AND (l.again IS NOT NULL OR l.ended))
 
 -- fragment: largest
 -- The largest seq in use.
@@ -65,15 +65,14 @@ g.waits_for IS NOT NULL AND g.paused=0 AND (SELECT l.again FROM {limits} l WHERE
         OR paused NOT IN (0,1)
 )}
 
--- name: state_busy
+-- name: state_removing
 {found(
-    SELECT 'state' AS subject, busy AS a, NULL AS b
+    SELECT 'state' AS subject, removing AS a, NULL AS b
     FROM {state}
-    WHERE busy<>0
+    WHERE removing<>0
 )}
 
 -- name: state_timer
--- since: 4
 -- It may be too early.
 {found(
     SELECT 'state' AS subject, next_timer AS a, x AS b
@@ -97,46 +96,12 @@ g.waits_for IS NOT NULL AND g.paused=0 AND (SELECT l.again FROM {limits} l WHERE
 )}
 
 -- name: group_late
--- since: 4
 {found(
     SELECT id AS subject, CAST(at AS TEXT) AS a,due AS b
     FROM ({too_late({ready_at})})
 )}
 
--- fragment: ready_at_without_limits
--- ready_at for tables that have no column waits_for.
-iif(paused,{PAUSED},coalesce(
-    (
-        SELECT max(l.lock_expiry) FROM {messages} l INDEXED BY {m_lock}
-        WHERE l.group_id={groups}.group_id AND l.locked_by IS NOT NULL AND l.lock_expiry>={t}
-    ),
-    (
-        SELECT iif(k.due>{t},k.due,0) FROM {messages} k INDEXED BY {m_head}
-        WHERE k.group_id={groups}.group_id
-        ORDER BY k.rank,k.due,k.seq LIMIT 1
-    ),
-    {EMPTY}
-))
-
--- name: group_late_before
-{found(
-    SELECT id AS subject, CAST(at AS TEXT) AS a,due AS b
-    FROM ({too_late({ready_at_without_limits})})
-)}
-
 -- name: group_waits
--- since: 4.5
--- A timer that is due frees the groups of a limit whose removal is not finished.
-{found(
-    SELECT g.group_id AS subject, g.waits_for AS a, NULL AS b
-    FROM {groups} g INDEXED BY {g_wait}
-    WHERE {waits_in_vain}
-        AND NOT EXISTS(SELECT 1 FROM {ended} e, {state} s WHERE e.prefix=g.waits_for AND s.next_timer<=s.t)
-)}
-
--- name: group_waits_before
--- since: 4
--- Such a group would wait forever.
 {found(
     SELECT g.group_id AS subject, g.waits_for AS a, NULL AS b
     FROM {groups} g INDEXED BY {g_wait}
@@ -162,15 +127,15 @@ iif(paused,{PAUSED},coalesce(
 )}
 
 -- name: group_leases
--- Skip parked messages, as the rest of their run may be locked. Skip groups with only legacy leases, as their clocks
--- differ.
+-- Skip parked messages, as the rest of their run may be locked. Skip groups with only leases of harel, whose workers
+-- each have their own clock.
 {found(
     SELECT l.group_id AS subject, count(*) AS a, min(l.seq)||' and '||max(l.seq) AS b
     FROM {messages} l INDEXED BY {m_lock}
     WHERE l.locked_by IS NOT NULL AND l.locked_by<>{PARKED} AND l.lock_expiry>={t}
     GROUP BY l.group_id
     HAVING count(*)>1
-        AND max(l.locked_by GLOB {OUR_TOKEN})
+        AND max(l.locked_by GLOB '~*')
         AND (min(l.locked_by)<>max(l.locked_by) OR NOT min({is_run(l)}))  -- They are not one run.
 )}
 
@@ -231,7 +196,6 @@ WHERE NOT EXISTS(SELECT 1 FROM {messages} m WHERE m.seq={steps}.seq)
     AND NOT EXISTS(SELECT 1 FROM {dead} d WHERE d.seq={steps}.seq)
 
 -- name: steps_left
--- since: 4
 {found(
     SELECT seq AS subject, count(*) AS a, NULL AS b {without_message}
     GROUP BY seq
@@ -265,13 +229,8 @@ FROM (
 DELETE FROM {groups} WHERE rowid IN (SELECT g.rowid FROM {groups} g WHERE {drained} ORDER BY g.rowid LIMIT 5000)
 
 -- name: mend_group_late
--- since: 4
 -- Early is safe. The next claim that finds too little corrects it.
 UPDATE {groups} SET ready_at=0 WHERE rowid IN (SELECT r FROM ({too_late({ready_at})}) ORDER BY r LIMIT 5000)
-
--- name: mend_group_late_before
-UPDATE {groups} SET ready_at=0
-WHERE rowid IN (SELECT r FROM ({too_late({ready_at_without_limits})}) ORDER BY r LIMIT 5000)
 
 -- name: mend_group_waits
 UPDATE {groups} SET ready_at=0, waits_for=NULL
@@ -285,8 +244,8 @@ UPDATE {groups} SET priority=0 WHERE priority=-1 AND paused=0
 -- Only raise the counter, so that new fences are higher than old ones.
 UPDATE {state} SET turn={latest_turn} WHERE turn<{latest_turn}
 
--- name: mend_state_busy
-UPDATE {state} SET busy=0 WHERE busy<>0
+-- name: mend_state_removing
+UPDATE {state} SET removing=0 WHERE removing<>0
 
 -- name: mend_state_timer
 UPDATE {state} SET next_timer={first_timer}
@@ -295,12 +254,12 @@ UPDATE {state} SET next_timer={first_timer}
 DELETE {without_message}
 
 -- name: mend_sequence
-UPDATE sqlite_sequence SET seq={largest} WHERE name='{messages_raw}' AND seq<{largest}
+UPDATE sqlite_sequence SET seq={largest} WHERE name='{messages}' AND seq<{largest}
 
 -- name: mend_sequence_row
 INSERT INTO sqlite_sequence(name,seq)
-SELECT '{messages_raw}',{largest}
-WHERE {largest}>0 AND NOT EXISTS(SELECT 1 FROM sqlite_sequence WHERE name='{messages_raw}')
+SELECT '{messages}',{largest}
+WHERE {largest}>0 AND NOT EXISTS(SELECT 1 FROM sqlite_sequence WHERE name='{messages}')
 
 -- A statement after_NAME runs in the transaction that recreates the object NAME.
 
@@ -312,8 +271,8 @@ UPDATE {limit_counts} SET turn=0, places=0
 -- Places may have become free without the trigger.
 UPDATE {limits} SET again={t} WHERE again>{t}
 
--- Pages of each node's tables. Every table of schema.sql needs one. A row begins with its key, whose type is in the
--- header `key`.
+-- Pages of each node's tables. Every table of schema.sql needs one. A row begins with its key, which is a text unless
+-- the header `key` says otherwise.
 
 -- row: page_bound
 -- Both parameters below are JSON lists, so that the key keeps its type.
@@ -321,6 +280,9 @@ key
 
 -- fragment: in_page
 {x}>=:start->>{page_bound.key} AND {x} IS NOT :skip->>{page_bound.key}
+
+-- fragment: page_by
+WHERE {in_page({x})} ORDER BY {x} LIMIT :rows
 
 -- fragment: page_with_events
 -- A page of table {x} that ends when its events have enough characters. Only the last row may exceed that number.
@@ -350,117 +312,48 @@ ORDER BY p.seq
 {page_with_events({history})}
 
 -- name: page_groups
--- parameters: start, skip, rows
--- key: text
 -- rowid orders groups with the same turn.
-SELECT p.group_id, p.rowid, p.* FROM {groups} p
-WHERE {in_page(p.group_id)} ORDER BY p.group_id LIMIT :rows
+SELECT group_id, rowid, * FROM {groups} {page_by(group_id)}
 
 -- name: page_lane
--- parameters: start, skip, rows
--- key: text
-SELECT p.lane, p.* FROM {lane} p
-WHERE {in_page(p.lane)} ORDER BY p.lane LIMIT :rows
+SELECT lane, * FROM {lane} {page_by(lane)}
 
 -- name: page_dedup
--- parameters: start, skip, rows
--- key: text
-SELECT p.id, p.* FROM {dedup} p
-WHERE {in_page(p.id)} ORDER BY p.id LIMIT :rows
+SELECT id, * FROM {dedup} {page_by(id)}
 
 -- name: page_workers
--- parameters: start, skip, rows
--- key: text
-SELECT p.id, p.* FROM {workers} p
-WHERE {in_page(p.id)} ORDER BY p.id LIMIT :rows
+SELECT id, * FROM {workers} {page_by(id)}
 
 -- name: page_schedules
--- parameters: start, skip, rows
--- key: text
-SELECT p.name, p.* FROM {schedules} p
-WHERE {in_page(p.name)} ORDER BY p.name LIMIT :rows
-
--- name: page_day_offset
--- parameters: start, skip, rows
--- key: number
-SELECT p.id, p.* FROM {day_offset} p
-WHERE {in_page(p.id)} ORDER BY p.id LIMIT :rows
-
--- name: page_tracebacks
--- parameters: start, skip, rows
--- key: number
-SELECT p.seq, p.* FROM {tracebacks} p
-WHERE {in_page(p.seq)} ORDER BY p.seq LIMIT :rows
-
--- name: page_selections
--- parameters: start, skip, rows
--- key: text
-SELECT p.id, p.* FROM {selections} p
-WHERE {in_page(p.id)} ORDER BY p.id LIMIT :rows
+SELECT name, * FROM {schedules} {page_by(name)}
 
 -- name: page_imports
--- parameters: start, skip, rows
--- key: text
-SELECT p.name, p.* FROM {imports} p
-WHERE {in_page(p.name)} ORDER BY p.name LIMIT :rows
-
--- name: page_trials
--- parameters: start, skip, rows
--- key: text
-SELECT p.attempt, p.* FROM {trials} p
-WHERE {in_page(p.attempt)} ORDER BY p.attempt LIMIT :rows
+SELECT name, * FROM {imports} {page_by(name)}
 
 -- name: page_crashed
--- parameters: start, skip, rows
--- key: text
-SELECT p.name, p.* FROM {crashed} p
-WHERE {in_page(p.name)} ORDER BY p.name LIMIT :rows
+SELECT name, * FROM {crashed} {page_by(name)}
 
 -- name: page_replayed
--- parameters: start, skip, rows
 -- key: number
-SELECT p.seq, p.* FROM {replayed} p
-WHERE {in_page(p.seq)} ORDER BY p.seq LIMIT :rows
+SELECT seq, * FROM {replayed} {page_by(seq)}
 
 -- name: page_reports
--- parameters: start, skip, rows
--- key: text
-SELECT p.digest, p.* FROM {reports} p
-WHERE {in_page(p.digest)} ORDER BY p.digest LIMIT :rows
+SELECT digest, * FROM {reports} {page_by(digest)}
 
 -- name: page_followers
--- parameters: start, skip, rows
--- key: text
-SELECT p.token, p.* FROM {followers} p
-WHERE {in_page(p.token)} ORDER BY p.token LIMIT :rows
+SELECT token, * FROM {followers} {page_by(token)}
 
 -- name: page_limits
--- parameters: start, skip, rows
--- key: text
-SELECT p.prefix, p.* FROM {limits} p
-WHERE {in_page(p.prefix)} ORDER BY p.prefix LIMIT :rows
-
--- name: page_ended
--- parameters: start, skip, rows
--- key: text
-SELECT p.prefix, p.* FROM {ended} p
-WHERE {in_page(p.prefix)} ORDER BY p.prefix LIMIT :rows
+SELECT prefix, * FROM {limits} {page_by(prefix)}
 
 -- name: page_limit_counts
--- parameters: start, skip, rows
--- key: text
-SELECT p.prefix, p.* FROM {limit_counts} p
-WHERE {in_page(p.prefix)} ORDER BY p.prefix LIMIT :rows
+SELECT prefix, * FROM {limit_counts} {page_by(prefix)}
 
 -- name: page_limit_sizes
--- parameters: start, skip, rows
 -- key: number
-SELECT p.size, p.* FROM {limit_sizes} p
-WHERE {in_page(p.size)} ORDER BY p.size LIMIT :rows
+SELECT size, * FROM {limit_sizes} {page_by(size)}
 
 -- name: page_limit_claims
--- parameters: start, skip, rows
--- key: text
 -- The claims under a limit are one row.
 SELECT p.prefix, json_group_array(json_array(p.at,p.number)) AS claims
 FROM (
@@ -471,7 +364,6 @@ FROM (
 GROUP BY p.prefix ORDER BY p.prefix
 
 -- name: page_steps
--- parameters: start, skip, rows
 -- key: number
 -- The steps of a message are one row.
 SELECT p.seq, json_group_array(json_array(p.name,p.result,p.done_at)) AS steps
@@ -479,45 +371,29 @@ FROM (SELECT * FROM {steps} s WHERE {in_page(s.seq)} ORDER BY s.seq,s.name) p
 GROUP BY p.seq ORDER BY p.seq LIMIT :rows/10
 
 -- name: page_state
--- parameters: start, skip, rows
 -- key: number
-SELECT p.id, p.* FROM {state} p
-WHERE {in_page(p.id)} ORDER BY p.id LIMIT :rows
+SELECT id, * FROM {state} {page_by(id)}
 
 -- name: page_sequence
--- parameters: start, skip, rows
--- key: text
 SELECT p.name, p.* FROM sqlite_sequence p
-WHERE p.name='{messages_raw}' AND {in_page(p.name)} ORDER BY p.name LIMIT :rows
+WHERE p.name='{messages}' AND {in_page(p.name)} ORDER BY p.name LIMIT :rows
 
 -- name: page_registry
--- parameters: start, skip, rows
--- key: text
-SELECT p.queue, p.* FROM rqfast_schema p
-WHERE {in_page(p.queue)} ORDER BY p.queue LIMIT :rows
+SELECT queue, * FROM rqfast_schema {page_by(queue)}
 
 -- name: page_paused
--- parameters: start, skip, rows
--- key: text
-SELECT p.subscription, p.* FROM rqfast_paused p
-WHERE {in_page(p.subscription)} ORDER BY p.subscription LIMIT :rows
+SELECT subscription, * FROM rqfast_paused {page_by(subscription)}
 
 -- name: page_identity
--- parameters: start, skip, rows
 -- key: number
-SELECT p.one, p.* FROM rqfast_database p
-WHERE {in_page(p.one)} ORDER BY p.one LIMIT :rows
+SELECT one, * FROM rqfast_database {page_by(one)}
 
 -- name: page_results
--- parameters: start, skip, rows
--- key: text
 -- Results can be large.
-SELECT p.id, p.* FROM rqfast_results p
-WHERE {in_page(p.id)} ORDER BY p.id LIMIT :rows/10
+SELECT id, * FROM rqfast_results {page_by(id)}/10
 
 -- name: page_definitions
 -- parameters: start, skip, rows, names
--- key: text
 SELECT name, type, sql {of_queue} AND {in_page(name)} ORDER BY name LIMIT :rows
 
 -- name: integrity

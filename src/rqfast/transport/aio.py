@@ -45,7 +45,7 @@ from ..messages import (
 )
 from ..tables.query_results import prefer_async
 from ..texts.redaction import repr_of
-from .operating.admin import AdminFactory, R
+from .operating.admin import AdminFactory
 from .operating.replay import Replay
 from .operations import OperationFactory, lease_list, lost_leases, reported, seqs_or_raise
 from .publish_hooks import UNOBSERVED, PublishCall, PublishHooks
@@ -106,7 +106,7 @@ class AsyncTransport(Generic[T]):
         AsyncTransport.__init__(transport, options, backend)
         return transport
 
-    def _read(self, query: Query[R] | Job[R]) -> CallFuture[R]:
+    def _read[R](self, query: Query[R] | Job[R]) -> CallFuture[R]:
         exiting.refuse()
         if not isinstance(query, Query):
             return self._dispatcher.run(run_job_async, query, self._dispatcher.query)

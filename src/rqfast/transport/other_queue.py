@@ -1,7 +1,5 @@
 """Publishes into another queue of the same database, within a transaction of this queue."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from functools import cache
 from typing import Any
@@ -9,6 +7,7 @@ from typing import Any
 from .._core import Batcher, Publish, StatementTexts, merge
 from ..errors import OTHER_QUEUE
 from ..sql import Statements
+from ..sql.objects import SCHEMA_VERSION
 from ..sql.user_statements import NamedStatement
 
 # The lane of these publishes in the other queue. Their transaction has its own number, so all clients can share it.
@@ -31,9 +30,7 @@ def publish_statements(queue: str | None, calls: list[Publish], now: float, wind
     statements, encoded = _statements_of(queue)
     texts = statements.queue
     name = OTHER_QUEUE + ("the default queue" if queue is None else f"queue {queue!r}")
-    made = [[texts["other_time"], now]]
-    if any(call.if_waiting for call in calls):
-        made.append([texts["other_revision"], queue or ""])
+    made: list[list[Any]] = [[texts["other_version"], queue or "", SCHEMA_VERSION], [texts["other_time"], now]]
     batcher = Batcher(len(calls), 1 << 30)
     for call in calls:
         batcher.add(call)

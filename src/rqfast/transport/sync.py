@@ -53,7 +53,7 @@ from ..messages import (
     WorkerInfo,
 )
 from ..texts.redaction import repr_of
-from .operating.admin import AdminFactory, R
+from .operating.admin import AdminFactory
 from .operating.replay import Replay
 from .operations import OperationFactory, lease_list, lost_leases, reported, seqs_or_raise
 from .publish_hooks import UNOBSERVED, PublishCall, PublishHooks
@@ -92,7 +92,7 @@ class Transport(Generic[T]):
 
     # -- running operations -------------------------------------------------------------------------------
 
-    def _run(self, operation: Operation[R], transaction: Transaction | None = None) -> R:
+    def _run[R](self, operation: Operation[R], transaction: Transaction | None = None) -> R:
         """Run one operation, or the transaction that contains it."""
         if isinstance(operation, AdminOperation):
             exiting.refuse()
@@ -112,7 +112,7 @@ class Transport(Generic[T]):
             raise
         return slot
 
-    def _read(self, query: Query[R] | Job[R]) -> R:
+    def _read[R](self, query: Query[R] | Job[R]) -> R:
         exiting.refuse()
         return self._dispatcher.query(query) if isinstance(query, Query) else run_job(query, self._dispatcher.query)
 

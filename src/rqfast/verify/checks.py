@@ -1,7 +1,5 @@
 """The checks of a queue's tables, and the problems that they report. Their SQL is in `verify.sql`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -36,7 +34,7 @@ CHECKS = (
     Check("state_row", "table", "the state table must have 1 row, but has {a}"),
     Check("state_value", "table", "the state table has an invalid time ({a}), turn ({b}) or pause"),
     Check(
-        "state_busy", "table", "the state table is marked as if a request were running", ("mend_state_busy",),
+        "state_removing", "table", "the state table is marked as if a deletion were running", ("mend_state_removing",),
         "removed the mark of a running request",
     ),
     Check(

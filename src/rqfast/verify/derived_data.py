@@ -1,10 +1,8 @@
 """Check the tables of one queue, and repair data that can be derived from its messages.
 
-Each check is a single statement, so it sees one state of the database while others write. Old workers write a message
-and its group in two steps. So a problem only counts if it is still there a moment later.
+Each check is a single statement, so it sees one state of the database while others write. A publisher of harel writes
+a message and its group in two steps. So a problem only counts if it is still there a moment later.
 """
-
-from __future__ import annotations
 
 import asyncio
 import sqlite3
@@ -13,10 +11,10 @@ from functools import partial
 from typing import Any
 
 from ..errors import SchemaError, StatementError
-from ..maintenance.schema_admin import AdminConnection, Rows
+from ..maintenance.schema_admin import AdminConnection
 from ..sql import Statements
-from ..sql.definitions import Definition, verify_statement
-from ..sql.objects import Version
+from ..sql.catalog import Rows
+from ..sql.definitions import Definition
 from ..texts.text import describe_queue
 from .checks import CHECKS, Check, finding
 from .objects import check_objects
@@ -33,12 +31,12 @@ STATEMENT_ERRORS = (StatementError, SchemaError, sqlite3.Error)
 class QueueChecker:
     """Checks and repairs one queue. The default queue is ""."""
 
-    def __init__(self, database: AdminConnection, queue: str, version: Version) -> None:
+    def __init__(self, database: AdminConnection, queue: str) -> None:
         self._database = database
         self._queue = queue
-        self._version = version
         self._title = describe_queue(queue)
         self._statements = Statements(queue or None)
+        self._sql = self._statements.verify
         self._to_recreate: list[Definition] = []
         self._failed: list[Check] = []
 
@@ -48,16 +46,14 @@ class QueueChecker:
         Raises:
             Unavailable: There is no leader.
         """
-        findings, self._to_recreate = await check_objects(self._database, self._statements, self._queue, self._version)
+        findings, self._to_recreate = await check_objects(self._database, self._statements, self._queue)
         report = Report(findings=findings)
         self._failed = []
         state = self._statements.names["state"]
         has_state = True
         for check in CHECKS:
-            if not self._text(check.name):
-                continue
             report.checks += 1
-            if not has_state and state in self._text(check.name):
+            if not has_state and state in self._sql[check.name]:
                 report.untold.append(f"{self._title}: {check.name} needs the row of {state}")
                 continue
             try:
@@ -95,10 +91,7 @@ class QueueChecker:
             report.repaired.append(f"{self._title}: {done}")
 
     async def _read(self, name: str, *parameters: Any) -> Rows:
-        return await self._database.read([self._text(name), *parameters])
-
-    def _text(self, name: str) -> str:
-        return verify_statement(self._statements, name, self._version)
+        return await self._database.read([self._sql[name], *parameters])
 
     async def _run(self, check: Check) -> Finding | None:
         """Run a check several times, and return the problem if it stays."""
@@ -118,7 +111,7 @@ class QueueChecker:
         if not self._to_recreate:
             return ""
         texts = [text for one in self._to_recreate for text in (one.drop, one.text)]
-        texts += filter(None, (self._text(f"after_{one.declared.name}") for one in self._to_recreate))
+        texts += filter(None, (self._sql.get(f"after_{one.declared.name}") for one in self._to_recreate))
         await self._write(texts)
         return f"recreated {', '.join(one.name for one in self._to_recreate)}"
 
@@ -126,7 +119,7 @@ class QueueChecker:
         """Run the repair statements until no problem is left or nothing changes any more."""
         first = left = await self._count(check)
         while left:
-            await self._write([self._text(name) for name in check.repairs])
+            await self._write([self._sql[name] for name in check.repairs])
             before, left = left, await self._count(check)
             if left >= before:
                 break

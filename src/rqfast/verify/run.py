@@ -1,7 +1,5 @@
 """Run all checks of `rqfast verify`: the queues, the database file, and the nodes of a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Sequence
@@ -14,12 +12,12 @@ from ..arguments.database_url import DatabaseUrl
 from ..backends.rqlite.log_size import MAX_FREE, MB, NodeLog
 from ..errors import SchemaError
 from ..maintenance.schema_admin import AdminConnection, warn_of_harel, with_admin_connection
-from ..sql import Statements, migrations
+from ..sql import Statements, registry
+from ..sql.catalog import read_versions
 from ..sql.definitions import all_names
 from ..sql.loader import FILES
 from ..sql.names import check_queue
-from ..sql.objects import CURRENT, Version, required
-from ..texts.text import describe_queue
+from ..sql.objects import REQUIRED
 from .compare import TableChecksums, advance
 from .derived_data import STATEMENT_ERRORS, QueueChecker
 from .nodes import NodeLost, Nodes, describe, progress_markers, wait_for_same_index
@@ -40,7 +38,7 @@ _REFUSED = "not authorized"
 
 # Where the first page starts, by the header `key` of its statement.
 _FIRST_KEYS = {"number": -(1 << 63), "text": ""}
-# The statements that read the tables of all queues. Only the first table always exists.
+# The statements that read the tables of all queues. Not all of them always exist.
 _SHARED_PAGES = {
     "page_registry": "rqfast_schema",
     "page_paused": "rqfast_paused",
@@ -72,12 +70,11 @@ async def verify(
     async def check(database: AdminConnection) -> Report:
         report = Report()
         await _check_file(database, report)
-        versions = await _find_queues(database, queue, report)
-        report.queues = list(versions)
-        await _check_queues(database, versions, report, repair)
+        report.queues = await _find_queues(database, queue, report)
+        await _check_queues(database, report, repair)
         if database.rqlite is not None:
             nodes = Nodes(database.rqlite, lookup_timeout=wait)
-            await _Comparison(nodes, versions, report).run(wait)
+            await _Comparison(nodes, report).run(wait)
             report.warnings = [_slow_log(log) for _, log in sorted(nodes.logs.items()) if log.free > MAX_FREE]
         return report
 
@@ -123,26 +120,24 @@ def _integrity_findings(rows: Sequence[Sequence[Any]], where: str) -> list[Findi
     return [Finding("", "integrity", where, len(rows), text, False)]
 
 
-async def _find_queues(database: AdminConnection, queue: str | None, report: Report) -> dict[str, Version]:
-    opening = Statements(None).opening
-    registry: list[list[Any]] = []
+async def _find_queues(database: AdminConnection, queue: str | None, report: Report) -> list[str]:
     try:
-        if (await database.read([opening["registry_there"]]))[0][0]:
-            registry = await database.read([opening["registry_versions"]])
+        versions = await read_versions(database)
     except STATEMENT_ERRORS as error:
         if report.findings:
             report.untold.append(f"cannot list the queues: {error}")
-            return {}
+            return []
         raise
-    names = [row[0] for row in registry] if queue is None else [queue]
+    names = list(versions) if queue is None else [queue]
     with suppress(*STATEMENT_ERRORS):  # The other checks report a damaged file.
         await warn_of_harel(database, names)
     if not names:
         raise SchemaError("this database has no queues")
-    queues = {}
+    queues = []
     for name in names:
         try:
-            queues[name] = migrations.stored_version(registry, check_queue(name or None), create=False)
+            registry.check_version(versions, check_queue(name or None))
+            queues.append(name)
         except SchemaError as error:
             if queue is not None:
                 raise
@@ -150,16 +145,9 @@ async def _find_queues(database: AdminConnection, queue: str | None, report: Rep
     return queues
 
 
-async def _check_queues(database: AdminConnection, versions: dict[str, Version], report: Report, repair: bool) -> None:
-    for name, version in versions.items():
-        if version > CURRENT:
-            # A repair would undo what the newer revision has changed.
-            report.untold.append(
-                f"{describe_queue(name)} has tables of version {version}, this rqfast knows {CURRENT}: "
-                "check it with the newer rqfast"
-            )
-            continue
-        checker = QueueChecker(database, name, version)
+async def _check_queues(database: AdminConnection, report: Report, repair: bool) -> None:
+    for name in report.queues:
+        checker = QueueChecker(database, name)
         result = await checker.check()
         if repair and result.findings:
             await checker.repair(report)
@@ -172,9 +160,8 @@ async def _check_queues(database: AdminConnection, versions: dict[str, Version],
 class _Comparison:
     """Compares the tables of all queues on all nodes."""
 
-    def __init__(self, nodes: Nodes, versions: dict[str, Version], report: Report) -> None:
+    def __init__(self, nodes: Nodes, report: Report) -> None:
         self._nodes = nodes
-        self._versions = versions
         self._report = report
 
     async def run(self, wait: float) -> None:
@@ -213,9 +200,9 @@ class _Comparison:
             state = await self._table(TableState(None, table), shared, page)
             if page == "page_registry" or not state.unread:
                 tables.append(state)
-        for queue, version in self._versions.items():
+        for queue in self._report.queues:
             statements = Statements(queue or None)
-            pages = {f"page_{one.name}": statements.names[one.name] for one in required(version) if one.kind == "table"}
+            pages = {f"page_{one.name}": statements.names[one.name] for one in REQUIRED if one.kind == "table"}
             for page, title in (pages | _OTHER_PAGES).items():
                 tables.append(await self._table(TableState(queue, title), statements, page))
         return tables
@@ -243,7 +230,7 @@ class _Comparison:
         headers = FILES.blocks("verify.sql")[name].headers
         optional = {"characters": PAGE_CHARACTERS, "names": all_names(statements)}
         extra = [value for parameter, value in optional.items() if parameter in headers["parameters"]]
-        start, skip = _FIRST_KEYS[headers["key"]], None
+        start, skip = _FIRST_KEYS[headers.get("key", "text")], None
         while True:
             statement = [statements.verify[name], *_lists(start, skip), PAGE_ROWS, *extra]
             read = await asyncio.gather(*(self._nodes.read(node, statement) for node in nodes))

@@ -1,24 +1,17 @@
 """The page's connection to one queue. It tells a slow answer from an outage."""
 
-from __future__ import annotations
-
-import asyncio
 from collections.abc import Callable, Hashable
 from dataclasses import replace
 from threading import Lock
-from typing import Any, TypeVar
+from typing import Any
 
 from ..arguments.database_url import DatabaseUrl
-from ..errors import Closed, SchemaError
-from ..maintenance.schema_admin import read_schema
-from ..sql.migrations import needs_upgrade
-from ..texts.text import describe_queue
+from ..errors import Closed
+from ..maintenance.schema_admin import refuse_old_file
 from ..transport.connect import connect
 from ..transport.sync import Transport
 from ..verify.cluster import ClusterState, read_cluster
 from .shared_reads import Reading, SharedReads
-
-T = TypeVar("T")
 
 NO_LEADER = "The cluster has no leader. It continues when a majority of its nodes can talk to each other."
 # Limits each call to a cluster, in seconds. Counting a large queue takes long.
@@ -28,16 +21,11 @@ CHECK_AFTER = 8.0
 
 
 class Connection:
-    """Opens a queue when it is first needed, so that the page also works without a leader.
+    """Opens a queue when it is first needed, so that the page also works without a leader."""
 
-    Args:
-        may_upgrade: Whether opening may upgrade older tables.
-    """
-
-    def __init__(self, where: DatabaseUrl, queue: str | None, may_upgrade: bool) -> None:
+    def __init__(self, where: DatabaseUrl, queue: str | None) -> None:
         self._where = where
         self._queue = queue
-        self._may_upgrade = may_upgrade
         self.reads = SharedReads()
         # In an outage, all threads of `reads` may be waiting.
         self._checks = SharedReads()
@@ -54,19 +42,10 @@ class Connection:
             if self._is_closed:
                 raise Closed("the page has closed this queue")
             if self._transport is None:
-                if not self._may_upgrade:
-                    self._refuse_older_tables()
+                refuse_old_file(self._where, self._queue or "")
                 options = self._where.short_waits(2, timeout=TIMEOUT)
                 self._transport = connect(self._where.url, queue=self._queue, create=False, **options)
             return self._transport
-
-    def _refuse_older_tables(self) -> None:
-        schema, name = asyncio.run(read_schema(self._where)), self._queue or ""
-        if name in schema.queues and needs_upgrade(schema.version(name)):
-            raise SchemaError(
-                f"The tables of {describe_queue(name)} are from an older release, and the page does not upgrade them. "
-                "Upgrade its workers, or run `rqfast schema upgrade`."
-            )
 
     def close(self) -> None:
         """Close the queue first, which ends the reads that wait for a leader."""
@@ -77,7 +56,7 @@ class Connection:
         self._checks.close()
         self.reads.close()
 
-    def read(self, key: Hashable, read: Callable[[], T]) -> Reading[T]:
+    def read[T](self, key: Hashable, read: Callable[[], T]) -> Reading[T]:
         """Return the newest result of a shared read. If it gets no answer because of an outage, name that."""
         reading = self.reads.get(key, read)
         if reading.error or reading.waited > CHECK_AFTER:

@@ -1,7 +1,5 @@
 """The queues that the page may show, and those that it keeps open."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterator
@@ -58,7 +56,7 @@ class Queues:
         if name != self.home:
             self._check(name)
         with self._lock:
-            data = self._open.pop(name, None) or QueueData(Connection(self._where, name or None, name == self.home))
+            data = self._open.pop(name, None) or QueueData(Connection(self._where, name or None))
             self._open[name] = data
             self._users[name] += 1
         try:

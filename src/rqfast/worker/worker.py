@@ -167,10 +167,10 @@ class Worker(ProcessBound):
         try:
             yield
         except kind as error:
-            if not self._has_prefix:
+            if not self._has_prefix or isinstance(error, NotTakenOver):
                 raise
             raise ConfigError(
-                f"{error}. Worker(prefix=) opens an existing queue in the tables of harel. To serve the groups whose "
+                f"{error}. Worker(prefix=) opens an existing queue of harel. To serve the groups whose "
                 "names begin with a text, use @worker.subscriber(prefix=) instead"
             ) from None
 

@@ -4,7 +4,8 @@
 
 Add a file for each released version of the tables, and never write one again. The commits that wrote them:
 1 df5c26f, 2 9ddb394, 3 9c3e635, 4 eb4eb64, 4.1 60f7fc7, 4.5 c8c9c74, 4.6 a2bcef1, 4.7 f94c235, 4.8 aed4fd5,
-4.9 025bdfc, 4.10 14fe935.
+4.9 025bdfc, 4.10 14fe935, 4.10-0.5.0 a39bc9e. Before the last, the pure-Python transport had created the table
+`messages` first.
 """
 
 from __future__ import annotations
@@ -195,12 +196,6 @@ async def copy_with_a_worker(path: Path, copy: Path) -> None:
 def write(target: Path) -> None:
     with tempfile.TemporaryDirectory() as folder:
         path, copy = Path(folder, "queue.db"), Path(folder, "copy.db")
-        with closing(sqlite3.connect(path)) as db:
-            # With this table of the legacy client, the default queue gets the triggers for legacy workers.
-            db.execute(
-                "CREATE TABLE messages(seq INTEGER PRIMARY KEY AUTOINCREMENT, group_id TEXT NOT NULL, "
-                "event TEXT NOT NULL, locked_by TEXT, lock_expiry REAL)"
-            )
         asyncio.run(pause_a_subscription(path))
         for name in QUEUES:
             with rqfast.connect(path, queue=name, clock=lambda: WRITTEN_AT) as queue:

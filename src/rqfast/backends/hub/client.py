@@ -15,7 +15,6 @@ from typing import Any
 from ..._core import Batch, Request, StatementTexts, hub_takes_claims
 from ...call_future import cancel_tasks, start_background_task
 from ...sql import Statements
-from ...sql.migrations import SCHEMA_VERSION
 from ..other_queues import other_queues
 from .connection import Answer, HubConnection
 from .frames import MAX_REQUEST, PROTOCOL, FrameReader, frame
@@ -46,7 +45,7 @@ class HubClient:
         """Connect. If no hub answers, return soon and keep trying. A hub refuses clients of another `database`."""
         if self.path is None:
             return
-        hello = {"protocol": PROTOCOL, "queue": self._queue, "database": database, "tables": SCHEMA_VERSION}
+        hello: dict[str, object] = {"protocol": PROTOCOL, "queue": self._queue, "database": database}
         hello |= {} if self._trim_log else {"keep_log": True}
         tried = asyncio.Event()
         self._connecting = start_background_task(self._stay_connected(self.path, hello, tried), "rqfast: hub")
@@ -75,7 +74,7 @@ class HubClient:
             and batch.admin is None
             and batch.rows <= MAX_ROWS
             and batch.size <= MAX_REQUEST
-            and hub_takes_claims(batch, True)
+            and hub_takes_claims(batch)
         )
 
     async def send(self, request: Request) -> Answer:

@@ -2,7 +2,7 @@
 
 A client sends
 
-    {"protocol": .., "queue": .., "database": .., "tables": ..}    once, first
+    {"protocol": .., "queue": .., "database": ..}                  once, first
     [lane, number, ..]                                             a request, see `encode_request`
     {"waits": any}                                                 its claims wait; `any`: they take each message
     {"changed": [queue, ..]}                                       it has written to these queues past the hub

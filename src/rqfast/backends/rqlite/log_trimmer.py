@@ -1,7 +1,5 @@
 """Asks the nodes to cut their Raft logs, in the background. `log_size.py` decides when and where."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable
@@ -13,7 +11,7 @@ import orjson
 from ...call_future import cancel_tasks
 from ...errors import RqfastError
 from ...sql import Statements
-from ...sql.migrations import SCHEMA_VERSION
+from ...sql.objects import SCHEMA_VERSION
 from .http.client import EXECUTE, READ_WEAK, RqliteClient, deadline_in
 from .http.cluster import parse_nodes
 from .http.identity import STORE

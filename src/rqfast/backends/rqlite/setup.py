@@ -3,20 +3,18 @@
 For an existing queue, that takes three round trips. They find a node, read the `Survey`, and register the lanes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import orjson
 
 from ...arguments.options import TransportOptions
 from ...errors import SchemaError, StatementError
-from ...sql import Statements, harel, migrations
-from ...sql.paused_subscriptions import PAUSES
+from ...sql import Statements, harel, registry
+from ...sql.definitions import required_names
 from ..base import Rows
 from ..clock import (
     LAG_THRESHOLD,
@@ -34,8 +32,6 @@ from .http.client import EXECUTE, READ_LINEARIZABLE, READ_WEAK, RqliteClient
 from .http.concurrently import both
 from .http.identity import DELAY
 
-R = TypeVar("R")
-
 FOLLOW_READS = 40
 FOLLOW_SECONDS = 0.05
 
@@ -44,11 +40,10 @@ class Survey(NamedTuple):
     """The facts that opening needs about an existing queue. `wall` is the server's clock, None if it is not known."""
 
     identity: str | None
-    registry: list[tuple[str, int, int]]
+    versions: dict[str, int]
     objects: list[str]
-    columns: list[str]
     has_statistics: bool
-    harel_prefixes: list[str]
+    harel_tables: list[harel.HarelTables]
     reading: Reading
     wall: float | None = None
 
@@ -65,19 +60,15 @@ class QueueSetup:
     upkeep: Upkeep
 
     async def run(self, lanes: Sequence[str], *, is_open: bool = False) -> None:
-        """Open the queue, register lanes.
-
-        Args:
-            is_open: the transport already works on the tables through another connection. This one must work as
-                well, even if a newer rqfast has upgraded them since. It may have leases to extend.
+        """Open the queue and register lanes. With `is_open`, the transport already has another connection.
 
         Raises:
             Unavailable: no leader in time. ConfigError: bad credentials. SchemaError, StatementError: bad tables.
         """
         survey = await self._identify()
-        self.statements.has_pauses_table = survey is not None and PAUSES in survey.objects
-        if survey is not None and self._is_current(survey):
-            migrations.check_complete(self.statements, self.options.queue, survey.objects, survey.columns)
+        if survey is not None and survey.identity is not None and (self.options.queue or "") in survey.versions:
+            registry.check_version(survey.versions, self.options.queue)
+            registry.check_complete(self.statements, self.options.queue, survey.objects)
         elif not is_open:
             survey = None
             await self._create_tables()
@@ -102,7 +93,7 @@ class QueueSetup:
     async def forget_statistics(self, survey: Survey | None = None) -> None:
         """Remove the planner's statistics of the queue's tables. They lead to full table scans."""
         opening = self.statements.opening
-        tables = orjson.dumps(migrations.expected(self.statements)).decode()
+        tables = orjson.dumps(required_names(self.statements)).decode()
         exist = survey.has_statistics if survey else await self._read([opening["statistics_there"]], reads=_first_cell)
         if exist and await self._read([opening["statistics_read"], tables], reads=_first_cell):
             await self._write([opening["statistics_delete"], tables])
@@ -110,26 +101,23 @@ class QueueSetup:
 
     async def _warn_of_harel(self, survey: Survey | None) -> None:
         """Warn if tables of harel hold messages, and are not those of this queue."""
-        prefixes = survey.harel_prefixes if survey else await self._harel_prefixes()
-        for prefix in harel.unserved(prefixes, [self.options.queue]):
-            if await self._read([harel.in_use(prefix)], reads=_first_cell):
-                harel.warn_of_messages(prefix)
+        for one in harel.unserved(survey.harel_tables if survey else await self._harel_tables(), [self.options.queue]):
+            if await self._read([one.in_use], reads=_first_cell):
+                harel.warn_of_messages(one.prefix)
 
-    async def _harel_prefixes(self) -> list[str]:
-        [prefixes] = await self._read([self.statements.opening["harel_there"]], reads=_first_cells)
-        return list(map(str, prefixes))
+    async def _harel_tables(self) -> list[harel.HarelTables]:
+        return await self._read([self.statements.opening["harel_there"]], reads=lambda rows: harel.parse(rows[0]))
 
     async def _survey(self) -> Survey | None:
         """Read the survey in one round trip. Return None if the database lacks a table or a column for it."""
         opening = self.statements.opening
-        names = [*migrations.expected(self.statements), PAUSES]
+        names = required_names(self.statements)
 
         async def read_tables() -> tuple[Survey, float]:
             survey = await self._read(
                 [opening["identity_read"]],
-                [opening["registry_versions"]],
+                [opening["registry_read"]],
                 [opening["objects"], orjson.dumps(names).decode()],
-                [opening["columns"]],
                 [opening["statistics_there"]],
                 [opening["harel_there"]],
                 [opening["clock"]],
@@ -149,32 +137,31 @@ class QueueSetup:
             return survey
         return survey._replace(wall=wall + time.monotonic() - wall_at)
 
-    def _is_current(self, survey: Survey) -> bool:
-        """Return True if nothing must be created or upgraded. Raise SchemaError if the tables are too new."""
-        if survey.identity is None or migrations.is_missing(survey.registry, self.options.queue):
-            return False
-        return not migrations.needs_upgrade(migrations.stored_version(survey.registry, self.options.queue, False))
-
     async def _create_tables(self) -> None:
-        while True:
-            version = migrations.stored_version(await self._registry(), self.options.queue, self.options.create)
-            if not migrations.needs_upgrade(version):
-                break
-            await self._give_identity()
-            [existing] = await self._read(migrations.existing_query(self.statements), reads=_first_cells)
-            upgrade = migrations.upgrade_statements(self.statements, self.options.queue, version, existing)
-            try:
-                await self._write(*upgrade)
-            except (StatementError, SchemaError) as error:
-                if not migrations.lost_race(str(error)):
-                    raise
+        """Create the queue unless it exists. Only `rqfast schema upgrade` changes tables that others may use."""
+        queue = self.options.queue
+        versions = await self._versions()
+        if (queue or "") not in versions:
+            found = await self._harel_tables()
+            used = [one for one in found if await self._read([one.in_use], reads=_first_cell)]
+            harel.check_new_queue(found, used, queue, self.options.create, bool(versions))
+            if harel.must_take_over(found, queue):
+                raise harel.not_taken_over(queue)
+            if self.options.create:
+                await self._give_identity()
+                try:
+                    await self._write(*registry.creating(self.statements, queue))
+                except (StatementError, SchemaError) as error:
+                    if not registry.lost_race(error):
+                        raise
+                versions = await self._versions()
+        registry.check_version(versions, queue)
         await self._give_identity()
 
     async def _check_tables(self) -> None:
-        opening = self.statements.opening
-        names = orjson.dumps(migrations.expected(self.statements)).decode()
-        objects, columns = await self._read([opening["objects"], names], [opening["columns"]], reads=_first_cells)
-        migrations.check_complete(self.statements, self.options.queue, objects, columns)
+        names = orjson.dumps(required_names(self.statements)).decode()
+        [objects] = await self._read([self.statements.opening["objects"], names], reads=_first_cells)
+        registry.check_complete(self.statements, self.options.queue, objects)
 
     async def _identify(self) -> Survey | None:
         """Choose the database that most addresses belong to, and learn its identity if it has one.
@@ -200,7 +187,7 @@ class QueueSetup:
         """Give the database an identity if it has none. If several clients do this at once, the first one wins."""
         identity = self.client.identity
         while identity.id is None:
-            await self._write(*migrations.identifying(self.statements))
+            await self._write(*registry.identifying(self.statements))
             identity.id = await self._read_identity()
 
     async def _read_identity(self) -> str | None:
@@ -210,16 +197,11 @@ class QueueSetup:
             return None
         return str(found[0]) if found else None
 
-    async def _registry(self) -> list[tuple[str, int, int]]:
+    async def _versions(self) -> dict[str, int]:
         opening = self.statements.opening
-        registry: list[tuple[str, int, int]] = []
-        if await self._read([opening["registry_there"]], reads=_first_cell):
-            registry = await self._read([opening["registry_versions"]], reads=lambda rows: _parse_registry(rows[0]))
-        if migrations.is_missing(registry, self.options.queue):
-            prefixes = await self._harel_prefixes()
-            used = [one for one in prefixes if await self._read([harel.in_use(one)], reads=_first_cell)]
-            harel.check_new_queue(prefixes, used, self.options.queue, self.options.create, bool(registry))
-        return registry
+        if not await self._read([opening["registry_there"]], reads=_first_cell):
+            return {}
+        return await self._read([opening["registry_read"]], reads=lambda rows: _parse_versions(rows[0]))
 
     async def _register(self, lanes: Sequence[str], survey: Survey | None) -> None:
         """Start the clock and register the lanes."""
@@ -289,12 +271,12 @@ class QueueSetup:
         self.clock.saw_server(wall, asked_at)
         return reading, wall
 
-    async def _read(self, *statements: list[Any], reads: Callable[[list[Rows]], R]) -> R:
+    async def _read[R](self, *statements: list[Any], reads: Callable[[list[Rows]], R]) -> R:
         return await self.client.send_until_answered(
             READ_LINEARIZABLE, statements, reads, names=["opening"] * len(statements), deadline=self.deadline
         )
 
-    async def _write(self, *statements: list[Any]) -> None:
+    async def _write(self, *statements: Sequence[Any]) -> None:
         await self.client.send_until_answered(
             EXECUTE, statements, list, names=["opening"] * len(statements), deadline=self.deadline
         )
@@ -308,8 +290,8 @@ def _first_cells(rows: list[Rows]) -> list[list[Any]]:
     return [[row[0] for row in found] for found in rows]
 
 
-def _parse_registry(rows: Rows) -> list[tuple[str, int, int]]:
-    return [(row[0], int(row[1]), int(row[2])) for row in rows]
+def _parse_versions(rows: Rows) -> dict[str, int]:
+    return {queue: int(version) for queue, version in rows}
 
 
 def _parse_reading(rows: Rows) -> Reading:
@@ -318,10 +300,10 @@ def _parse_reading(rows: Rows) -> Reading:
 
 
 def _parse_survey(rows: list[Rows]) -> Survey:
-    identity, _, objects, columns, [statistics], prefixes, _ = _first_cells(rows)
-    registry, reading = _parse_registry(rows[1]), _parse_reading(rows[-1])
+    identity, _, objects, [statistics], _, _ = _first_cells(rows)
+    versions, reading = _parse_versions(rows[1]), _parse_reading(rows[-1])
     found = str(identity[0]) if identity else None
-    return Survey(found, registry, objects, columns, bool(statistics), list(map(str, prefixes)), reading)
+    return Survey(found, versions, objects, bool(statistics), harel.parse(rows[4]), reading)
 
 
 def _parse_clocks(rows: list[Rows]) -> tuple[Reading, float]:

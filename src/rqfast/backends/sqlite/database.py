@@ -4,8 +4,6 @@ It owns the connection, the lane's number and the queue's clock. It is not threa
 it under a lock, and `SqliteBackend` from a single thread.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os
@@ -92,7 +90,7 @@ class SqliteDatabase:
         self._worker_id = ""
         self._texts = StatementTexts(self.statements.queue, False, self.statements.operate, self.statements.operations)
         self._writer = SqliteWriter(path, self.statements, synchronous, busy_timeout)
-        self._schema = SqliteSchema(self._writer, self.statements, options.queue, options.create)
+        self._schema = SqliteSchema(self._writer, self.path, self.statements, options.queue, options.create)
         self.reserve: Reserve = self._writer.reserve
         # A database in memory has only the writer's connection. A file has one more for quick reads and one for slow
         # reads, so that the reads of claims never wait for a slow one.

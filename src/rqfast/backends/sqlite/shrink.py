@@ -3,8 +3,6 @@
 A thread does this, because the last ack may be followed by no other call. It runs only while the files are large.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os
@@ -19,7 +17,6 @@ from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
 from ...sql import Statements
-from ...sql.names import harel_prefix, table_names
 from ..threads import NoThread, start_thread
 from .connection import Connection
 from .errors import is_busy, is_full
@@ -103,11 +100,7 @@ def shrink_now(path: str, seconds: float = math.inf) -> None:
 
 def has_only_queues(db: sqlite3.Connection) -> bool:
     """Return whether rqfast has created all tables. Those of harel belong to its application."""
-    statements = Statements(None)
-    queues = [row[0] or None for row in db.execute(statements.opening["registry_versions"]).fetchall()]
-    ours = {name for queue in queues if harel_prefix(queue) is None for name in table_names(queue).values()}
-    tables = db.execute(statements.space["all_tables"]).fetchall()
-    return all(name in ours or name.startswith("rqfast_") for (name,) in tables)
+    return all(name.startswith("rqfast_") for (name,) in db.execute(Statements(None).space["all_tables"]).fetchall())
 
 
 def _copy_if_few(keep: int, db: sqlite3.Connection) -> None:

@@ -1,7 +1,5 @@
 """Find and open the database and the queue that a command works on."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -10,7 +8,9 @@ from typing import Any
 
 from ...arguments.database_url import URL_VARIABLE, DatabaseUrl, parse_database_url, sqlite_path
 from ...errors import ConfigError, QueueMissing, RqfastError
-from ...maintenance.schema_admin import read_schema
+from ...maintenance.backup_mark import VERSIONS, WITHOUT_WAL
+from ...maintenance.file_backup import side_files
+from ...maintenance.schema_admin import list_queues, refuse_old_file
 from ...texts.redaction import redact_url
 from ...texts.text import describe_queue
 from ...transport.connect import connect
@@ -69,10 +69,25 @@ def open_queue(
         raise QueueMissing(f"{error}; {ADVICE if create is None else ADVICE_OR_CREATE}") from error
 
 
+def open_to_read(url: str | None, queue: str | None, timeout: float | None = None) -> Transport[Any]:
+    """Open a queue like `open_queue`, for a command that only reads."""
+    refuse_old_file(resolve_database(url), queue)
+    return open_queue(url, queue, timeout=timeout)
+
+
+def is_closed_file(url: str | None) -> bool:
+    """Return True for a file that no process has open, and that is no backup. A backup is not in WAL mode."""
+    where = resolve_database(url)
+    if where.is_rqlite or not (path := Path(sqlite_path(where.url)).resolve()).is_file() or side_files(path):
+        return False
+    with path.open("rb") as file:
+        return file.read(VERSIONS.stop)[VERSIONS] != WITHOUT_WAL
+
+
 def only_queue(where: DatabaseUrl) -> str | None:
     """Return the name of the queue if the database has exactly one."""
     with suppress(RqfastError):
-        names = list(asyncio.run(read_schema(where)).queues)
+        names = list(asyncio.run(list_queues(where)))
         return names[0] if len(names) == 1 else None
     return None
 
@@ -100,6 +115,6 @@ def temporary_database(where: DatabaseUrl) -> Iterator[None]:
         yield
     finally:
         with suppress(RqfastError):  # Keep the file if in doubt.
-            if file.exists() and not asyncio.run(read_schema(where)).queues:
+            if file.exists() and not asyncio.run(list_queues(where)):
                 for suffix in ("", "-wal", "-shm"):
                     Path(f"{file}{suffix}").unlink(missing_ok=True)

@@ -1,7 +1,5 @@
 """`rqfast dead`: list, show, redrive or drop dead letters."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from functools import partial
 from itertools import islice
@@ -15,7 +13,7 @@ from ...transport.operating.error_kinds import ErrorKind, group_by_error, kind_o
 from ...transport.operating.operator_api import OperatorApi
 from ...transport.sync import Transport
 from ..common.console import Column, json_line, print_error, print_facts, print_list, print_result, print_text
-from ..common.database import name_of, open_queue
+from ..common.database import name_of, open_queue, open_to_read
 from ..common.dead_letters import COLUMNS, redriven
 from ..common.exit_codes import CommandError, InvalidUsage
 from ..common.messages import fields
@@ -86,7 +84,7 @@ def list_dead(
         raise InvalidUsage("--after cannot be combined with --newest or --before")
     newest = newest or not (json or export or is_given(context, "after"))
     most = None if export and not is_given(context, "limit") else limit
-    with open_queue(url, queue) as transport:
+    with open_to_read(url, queue) as transport:
         kind = _kind(transport, like)
         last = None if before is None else _letter(transport, before)
         size = min(PAGE, most) if most and kind is None else PAGE
@@ -124,7 +122,7 @@ def list_errors(
     To list, redrive or drop the dead letters of a row, pass its id to --like.
     """
     _check_groups(group, prefix)
-    with open_queue(url, queue) as transport:
+    with open_to_read(url, queue) as transport:
         kinds = group_by_error(OperatorApi(transport).summaries(group, prefix))
     print_list(json, kinds[:limit], _error_fields, ERROR_COLUMNS, empty="No dead letters.", limit=limit, more="--limit")
 
@@ -143,7 +141,7 @@ def show_dead(
     json: Json = False,
 ) -> None:
     """Show all details of a dead letter, including the traceback of its handler."""
-    with open_queue(url, queue) as transport:
+    with open_to_read(url, queue) as transport:
         values = as_fields(_letter(transport, seq), payload)
     if json:
         json_line(values)

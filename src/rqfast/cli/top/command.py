@@ -1,7 +1,5 @@
 """`rqfast top`: watch a queue live. `data.py` polls the data, and `screen.py` draws it."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable
@@ -17,7 +15,7 @@ from ...texts.text import describe_queue, escape_control_characters
 from ...transport.sync import Transport
 from ...verify.cluster import CALL_TIMEOUT
 from ..common.console import json_line, make_console, print_error, redact_url
-from ..common.database import name_of, open_queue, resolve_database
+from ..common.database import name_of, open_to_read, resolve_database
 from ..common.dead_letters import redriven
 from ..common.exit_codes import InvalidUsage
 from ..common.options import Json, Queue, Url, duration_option
@@ -67,7 +65,7 @@ def _open(url: str | None, queue: str | None, waits: bool) -> Transport[Any]:
     """Open the queue. With `waits`, wait for a leader, and print what each node answers meanwhile."""
     while True:
         try:
-            return open_queue(url, queue, timeout=CALL_TIMEOUT)
+            return open_to_read(url, queue, timeout=CALL_TIMEOUT)
         except Unavailable as error:
             if not waits:
                 raise

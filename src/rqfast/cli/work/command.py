@@ -1,14 +1,12 @@
 """`rqfast work`: run a worker in one or more processes."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import asdict
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Any, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -41,8 +39,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("rqfast.work")
 
 MAX_PROCESSES = 256
-
-T = TypeVar("T")
 
 
 def work(
@@ -155,7 +151,7 @@ def _follow(parent: Parent, worker: Worker) -> None:
         worker._options["hub"] = parent.hub
 
 
-def _on_its_queue(worker: Worker, queue: str | None, run: Callable[[], T]) -> T:
+def _on_its_queue[T](worker: Worker, queue: str | None, run: Callable[[], T]) -> T:
     """Call `run`. If nobody named a queue, and there is no default queue, the worker uses the only one."""
     try:
         return run()

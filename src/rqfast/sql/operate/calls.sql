@@ -48,8 +48,8 @@ UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at} WHERE group_id IN (SE
 UPDATE {lane} SET picked=NULL WHERE lane=:lane
 
 -- name: operate_outcome
--- Return the number of rows, and what the next step needs.
-UPDATE {state} SET busy=0 RETURNING {noted(n)},{noted(base)},{noted(done)},{noted(upto)},t,{work_hint}
+-- Undo operate_removes. Return the number of rows, and what the next step needs.
+UPDATE {state} SET removing=0 RETURNING {noted(n)},{noted(base)},{noted(done)},{noted(upto)},t,{work_hint}
 
 -- name: operate_outcome_again
 -- The same, read after a lost reply.

@@ -99,4 +99,4 @@ DELETE FROM {dead} WHERE {drop_rows}
 
 -- name: traceback_save
 -- The same transaction has stored the dead letter. This is sent like a statement of a user.
-INSERT OR REPLACE INTO {tracebacks}(seq,traceback) VALUES(?,?)
+UPDATE {dead} SET traceback=? WHERE seq=?

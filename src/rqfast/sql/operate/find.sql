@@ -60,8 +60,7 @@ m."key"={unwrap(:key)} AND m.seq<=(
 {find_in(CROSS JOIN {shown} s ON s.group_id=m.group_id WHERE m.seq={unwrap(:seq)})}
 
 -- fragment: dead_rows
-SELECT {fields(d.)},d.attempts,d.due,d.priority,d.error,{steps_of(d.seq)},d.reason,d.died_at
-    ,(SELECT traceback FROM {tracebacks} WHERE seq=d.seq)
+SELECT {fields(d.)},d.attempts,d.due,d.priority,d.error,{steps_of(d.seq)},d.reason,d.died_at,d.traceback
 FROM {dead} d
 
 -- fragment: dead_within

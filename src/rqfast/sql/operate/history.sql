@@ -1,24 +1,17 @@
 -- The history of handled and deleted messages. Triggers fill it, so a queue without a history pays nothing.
 
--- fragment: REMOVING
--- The value of `busy` while an operator deletes messages.
-2
-
 -- operation: keep_history
--- It replaces history_add, because an older client may have created one that keeps no expiry.
-operate_all_followers, keep_history, history_end, history_add, history_prune
+operate_all_followers, keep_history, history_add, history_prune
 
 -- fragment: history_start
--- Since when the history is complete at the time {x}. If an older client has turned it on, its first row must tell.
-max({x}-keep,coalesce(kept_since,(SELECT min(h.done_at) FROM {history} h INDEXED BY {h_done}),{x}))
+-- Since when the history is complete at the time {x}. NULL if it is off.
+max({x}-keep,kept_since)
 
 -- name: keep_history
 -- parameters: _, seconds
 UPDATE {state} SET keep=CAST({unwrap(:seconds)} AS REAL), kept_since=ifnull({history_start(t)},t)
 
 -- name: history_add
--- since: 3
--- changed: 4.9
 -- needed if: (SELECT keep FROM {state}) IS NOT NULL
 -- Copy each message that leaves the queue, except dead letters.
 CREATE TRIGGER IF NOT EXISTS {history_add} AFTER DELETE ON {messages}
@@ -26,12 +19,11 @@ WHEN NOT EXISTS(SELECT 1 FROM {dead} d WHERE d.seq=OLD.seq)
 BEGIN
     INSERT OR REPLACE INTO {history}({fields()},attempts,due,priority,state,token,error,claimed_at,done_at,expires)
     SELECT {fields(OLD.)},OLD.attempts,OLD.due,g.priority
-        ,iif(s.busy={REMOVING},'deleted','done')
+        ,iif(s.removing,'deleted','done')
         ,OLD.locked_by,OLD.error
         ,iif(OLD.locked_by IS NOT NULL,g.last_claimed_at,NULL)
         ,s.t
-        -- An older client marks a message as overdue without keeping its expiry.
-        ,iif(ifnull(OLD.valid_until,OLD.expires)={OVERDUE},s.t,ifnull(OLD.valid_until,OLD.expires))
+        ,ifnull(OLD.valid_until,OLD.expires)
     FROM {state} s
     LEFT JOIN {groups} g INDEXED BY {g_key} ON g.group_id=OLD.group_id;
 END
@@ -48,7 +40,6 @@ UPDATE {history} SET (state,moved_to,reason,error)=(
 WHERE seq=?
 
 -- name: history_prune
--- since: 3
 -- needed if: (SELECT keep FROM {state}) IS NOT NULL
 -- Delete the oldest rows when their time is over, some for every 64th message. A trigger on the history itself would
 -- make each copy three times as slow.

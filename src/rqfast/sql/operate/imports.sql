@@ -12,11 +12,6 @@ stored, digest
 -- parameters: names
 SELECT stored,digest FROM {imports} WHERE name=:names->>{import.name}
 
--- name: import_last_seq
--- The queue has never had more messages than this. It can prove that an import without a position is lost.
--- A restore skips ids, so they no longer show what the queue has had.
-SELECT iif({kept_turn},0,{last_seq})
-
 -- name: import_step
 -- short: step=j
 -- Move the position, in the transaction of the messages. If another import has moved it, NOT NULL fails.

@@ -7,24 +7,22 @@ prefix, upto, running, claims, seconds
 
 -- operation: limit
 -- Only the first limit creates objects. Each change of the schema makes all other connections read it again.
-limit_set, limit_trim, limit_count, limit_size, m_running, occupied, room, limit_claim, limit_refuse, limit_old
+limit_set, limit_trim, limit_count, limit_size, m_running, occupied, room, limit_claim, limit_refuse
 
 -- operation: limit_rate
-limit_set, limit_trim, limit_count, limit_size, m_running, occupied, room, limit_claim, limit_refuse, limit_old,
+limit_set, limit_trim, limit_count, limit_size, m_running, occupied, room, limit_claim, limit_refuse,
 limit_log, limit_drop
 
 -- operation: end_limit
--- If groups still wait after the first step, the trigger limit_ends notes that in {ended}.
-limit_wake, limit_remove, limit_uncount, limit_forget, limit_unsize, limit_step, ended_forget
+-- The limit's row stays while groups wait for it. So the timers free them if the removal is interrupted.
+limit_wake, limit_end, limit_uncount, limit_forget, limit_unsize, limit_step, ended_forget, timer_next
 
 -- name: limit_set
-INSERT INTO {limits}(prefix,upto,running,claims,seconds)
+REPLACE INTO {limits}(prefix,upto,running,claims,seconds,again)
 SELECT :limit->>{limit.prefix},:limit->>{limit.upto}
     ,:limit->>{limit.running},:limit->>{limit.claims},:limit->>{limit.seconds}
-WHERE 1
-ON CONFLICT(prefix) DO UPDATE SET
-    running=excluded.running, claims=excluded.claims, seconds=excluded.seconds,
-    again=iif(again IS NULL,NULL,0)  -- If groups wait, try them at once.
+    -- If groups wait, try them at once.
+    ,(SELECT 0 FROM {limits} WHERE prefix=:limit->>{limit.prefix} AND (again IS NOT NULL OR ended))
 
 -- name: limit_trim
 -- Claims are only logged if their number is limited.
@@ -34,8 +32,8 @@ DELETE FROM {limit_claims} WHERE prefix=:limit->>{limit.prefix} AND :limit->>{li
 -- The next claim computes the number of places.
 INSERT OR REPLACE INTO {limit_counts}(prefix) SELECT :limit->>{limit.prefix}
 
--- name: limit_remove
-DELETE FROM {limits} WHERE prefix=:limit->>{limit.prefix}
+-- name: limit_end
+UPDATE {limits} SET ended=1, running=NULL, claims=NULL, seconds=NULL, again=NULL WHERE prefix=:limit->>{limit.prefix}
 
 -- name: limit_uncount
 DELETE FROM {limit_counts} WHERE prefix=:limit->>{limit.prefix}
@@ -55,31 +53,28 @@ WHERE group_id IN (SELECT group_id {in_line({x})} ORDER BY {line_order} LIMIT :s
 -- Another step follows while groups wait.
 UPDATE {lane} SET upto=nullif(EXISTS(SELECT 1 {in_line(:limit->>{limit.prefix})}),0) WHERE lane=:lane
 
--- name: ended_line
--- This statement and the next two are one step of an interrupted removal. If the limit was set again since, the groups
--- are its line.
-UPDATE {limits} SET again=0 WHERE prefix=(SELECT min(prefix) FROM {ended})
+-- fragment: ended_limits
+{limits} INDEXED BY {l_ended} WHERE ended=1
 
 -- name: ended_wake
-{free_line((SELECT min(prefix) FROM {ended}))}
+-- This statement and the next are one step of an interrupted removal.
+{free_line((SELECT min(prefix) FROM {ended_limits}))}
 
 -- name: ended_forget
-DELETE FROM {ended} WHERE NOT EXISTS(SELECT 1 {in_line({ended}.prefix)})
-    OR EXISTS(SELECT 1 FROM {limits} l WHERE l.prefix={ended}.prefix AND l.again IS NOT NULL)
+DELETE FROM {ended_limits} AND NOT EXISTS(SELECT 1 {in_line({limits}.prefix)})
 
 -- name: limit_size
 INSERT OR IGNORE INTO {limit_sizes}(size) SELECT length(:limit->>{limit.prefix})
 
 -- name: limit_unsize
 DELETE FROM {limit_sizes} WHERE size=length(:limit->>{limit.prefix})
-    AND NOT EXISTS(SELECT 1 FROM {limits} WHERE length(prefix)=length(:limit->>{limit.prefix}))
+    AND NOT EXISTS(SELECT 1 FROM {limits} WHERE length(prefix)=length(:limit->>{limit.prefix}) AND NOT ended)
 
 -- fragment: is_claim
 -- Only claims give a group the current turn.
 NEW.turn={turn}
 
 -- name: limit_log
--- since: 4
 -- needed if: EXISTS(SELECT 1 FROM {limits} WHERE claims IS NOT NULL)
 -- Log each claim if their number is limited.
 CREATE TRIGGER IF NOT EXISTS {limit_log} AFTER UPDATE OF turn ON {groups} WHEN {is_claim}
@@ -91,7 +86,6 @@ BEGIN
 END
 
 -- name: limit_drop
--- since: 4
 -- needed if: EXISTS(SELECT 1 FROM {limits} WHERE claims IS NOT NULL)
 -- Keep only the claims that count.
 CREATE TRIGGER IF NOT EXISTS {limit_drop} AFTER INSERT ON {limit_claims}
@@ -100,24 +94,13 @@ BEGIN
     WHERE prefix=NEW.prefix AND at<=NEW.at-(SELECT l.seconds FROM {limits} l WHERE l.prefix=NEW.prefix);
 END
 
--- name: limit_old
--- since: 4
--- needed if: EXISTS(SELECT 1 FROM {limits})
--- Legacy workers cannot wait for a limit. Their claims of such groups are refused as in compat.sql.
-CREATE TRIGGER IF NOT EXISTS {limit_old} BEFORE UPDATE OF locked_by ON {messages}
-WHEN NEW.locked_by NOT GLOB '~*' AND NEW.locked_by<>{PARKED} AND (SELECT busy FROM {state})=0
-    AND EXISTS(SELECT 1 FROM {limits_of(NEW.group_id)})
-BEGIN
-    UPDATE {groups} SET last_claimed_at=max(last_claimed_at,NEW.lock_expiry)
-    WHERE rowid=(SELECT g.rowid FROM {groups} g INDEXED BY {g_key} WHERE g.group_id=NEW.group_id);
-    SELECT RAISE(IGNORE);
-END
-
 -- name: limited_prefixes
 -- The groups whose leases should not be held ahead, and whether that is urgent. A rate counts claims, so messages that
 -- pile up in a client would start faster than it allows. While the queue is paused, it is urgent for all groups.
 SELECT json_group_array(prefix),json_group_array(prefix) FILTER(WHERE is_urgent) FROM (
-    SELECT prefix,claims IS NOT NULL AS is_urgent FROM {limits} UNION ALL SELECT '',1 FROM {state} WHERE paused
+    SELECT prefix,claims IS NOT NULL AS is_urgent FROM {limits} WHERE NOT ended
+    UNION ALL
+    SELECT '',1 FROM {state} WHERE paused
 )
 
 -- name: lines_due
@@ -129,14 +112,13 @@ SELECT again FROM {limits} INDEXED BY {l_again} WHERE again>:after AND again<=:u
 -- parameters: limit
 -- 1 if the limit exists, or if its removal is not finished.
 SELECT EXISTS(SELECT 1 FROM {limits} WHERE prefix=:limit->>{limit.prefix})
-    OR EXISTS(SELECT 1 {in_line(:limit->>{limit.prefix})})
 
 -- name: limits
 -- parameters: now
 -- All limits, with their running groups and the claims in their time.
 SELECT lim.prefix,lim.running,lim.claims,lim.seconds
     ,(SELECT count(DISTINCT r.id) {running_now}),(SELECT count(*) {claimed_now})
-FROM {limits} lim
+FROM {limits} lim WHERE NOT ended
 ORDER BY lim.prefix
 
 -- name: stats_waiting

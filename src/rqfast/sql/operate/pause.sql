@@ -18,7 +18,7 @@ resume_group, pick_group, operate_ready, operate_drain
 -- name: resume_group
 UPDATE {groups} INDEXED BY {g_key} SET
     paused=0,
-    priority=max(priority,0)  -- Replace -1, because legacy publishers do not.
+    priority=max(priority,0)  -- Replace -1, which only a paused group can have.
 WHERE group_id IN (SELECT value FROM json_each(:groups))
 
 -- name: pick_group

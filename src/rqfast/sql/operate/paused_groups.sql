@@ -5,14 +5,6 @@
 --
 -- parameters: now, pauses
 
--- fragment: has_pauses_table
--- The first pause of a subscription creates the table. Unlike sqlite_master, this needs no scan.
-EXISTS(SELECT 1 FROM pragma_table_info('rqfast_paused'))
-
--- name: stats_has_pauses
--- Whether a statement may name the table.
-SELECT {has_pauses_table}
-
 -- name: stats_reports_if_paused
 -- Like stats_reports, but empty unless a subscription is paused.
 SELECT r.* FROM (SELECT 0 FROM rqfast_paused LIMIT 1) CROSS JOIN ({all_reports}) r

@@ -6,7 +6,7 @@
 -- parameters: now
 
 -- operation: prune
-prune_dedup, prune_history, prune_replayed, prune_trials, prune_crashed, prune_workers, prune_reports
+prune_dedup, prune_history, prune_replayed, prune_crashed, prune_workers, prune_reports
 
 -- fragment: PRUNE_STEP
 2000
@@ -27,28 +27,22 @@ FROM {replayed} r INDEXED BY {r_forget} WHERE r.forget_at<{x}
 DELETE FROM {replayed}
 WHERE seq IN (SELECT r.seq {old_replayed({look_at})} ORDER BY r.forget_at,r.seq LIMIT {PRUNE_STEP})
 
--- name: prune_trials
--- A row stays if an operator removes its message after the crash. Forget it after 30 days.
-DELETE FROM {trials} INDEXED BY {t_at} WHERE at<{look_at}-2592000
-
 -- name: prune_crashed
--- The same if another program removes a row of a user table.
+-- A row stays if another program removes its row of a user table after the crash. Forget it after 30 days.
 DELETE FROM {crashed} INDEXED BY {c_at} WHERE at<{look_at}-2592000
 
 -- fragment: day_ago
 {look_at}-86400
 
 -- name: prune_workers
--- Delete workers that have been silent for a day. selections_drop follows.
+-- Delete workers that have been silent for a day.
 DELETE FROM {workers} WHERE seen_at<{day_ago}
 
 -- name: prune_reports
--- A pause needs the reports, and this statement cannot name a table that may be missing. See reports_forget.
-DELETE FROM {reports} INDEXED BY {r_seen} WHERE seen_at<{look_at}-{WEEK} AND NOT {has_pauses_table}
-
--- name: prune_ended
--- Continue the removal of a limit. The timers of older clients do not know it.
-UPDATE {state} SET next_timer=t WHERE EXISTS(SELECT 1 FROM {ended})
+-- While a subscription of this queue is paused, all reports stay. They say which groups no other subscription serves.
+DELETE FROM {reports} INDEXED BY {r_seen} WHERE seen_at<{look_at}-{WEEK} AND NOT EXISTS(
+    SELECT 1 FROM {reports} r, json_each(r.subscriptions) WHERE value->>'name' IN rqfast_paused
+)
 
 -- name: prune_lanes
 -- parameters: now, start

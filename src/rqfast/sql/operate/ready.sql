@@ -52,7 +52,7 @@ spans AS MATERIALIZED (
 )
 
 -- fragment: is_unusual
--- Message k is not due, or older than {x}. Messages from before an upgrade have no time. The subquery computes the
+-- Message k is not due, or older than {x}. Messages that harel has published have no time. The subquery computes the
 -- time only once.
 k.due NOT BETWEEN {x} AND (SELECT {look_at}) AND k.due>0
 

@@ -5,11 +5,11 @@
 
 -- name: operate_removes
 -- Tell the history that messages are deleted, not handled.
-UPDATE {state} SET busy={REMOVING}
+UPDATE {state} SET removing=1
 
 -- name: dedup_index
--- Dedup ids by the seq of their message. The first call that removes messages creates this index, so older databases
--- have it too.
+-- Dedup ids by the seq of their message. The first call that removes messages creates this index, so other queues
+-- need not maintain it.
 CREATE INDEX IF NOT EXISTS {d_seq} ON {dedup}(seq)
 
 -- fragment: forget

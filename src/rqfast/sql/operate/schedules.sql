@@ -10,27 +10,24 @@ name,
 next_at,  -- Only for a cron expression, by the time of day.
 group, event, rule
 
--- row: rule
-when, tz, catch_up, worker
-
 -- fragment: is_cron
-typeof({x}->>{rule.when})='text'
+typeof({x}->>'when')='text'
 
 -- fragment: day_ahead
-ifnull((SELECT seconds FROM {day_offset} WHERE id=1),0)
+(SELECT day_offset FROM {state})
 
 -- fragment: own_offset
 -- The table has the queue's time. Adding this gives the time that the rule of a schedule counts in.
 iif({is_cron(rule)},{day_ahead},0)
 
 -- fragment: timing
-({x}->>{rule.when},{x}->>{rule.tz})
+({x}->>'when',{x}->>'tz')
 
 -- fragment: is_served
 -- True if the service that has declared the schedule `s` is alive, and still has that job.
 EXISTS(
-    SELECT 1 FROM {workers} live,json_each(about,'$.serves') j
-    WHERE seen_at>={t}-{MAX_SILENCE} AND about->>'name'=s.rule->>{rule.worker} AND instr(j.value,s.name||' (')=1
+    SELECT 1 FROM {workers} live,json_each(about,'$.subscriptions') j
+    WHERE seen_at>={t}-{MAX_SILENCE} AND about->>'name'=s.rule->>'worker' AND j.value->>'name'=s.name
 )
 
 -- name: schedule
@@ -39,7 +36,7 @@ INSERT INTO {schedules} AS s(name,next_at,group_id,event,rule)
 SELECT value->>{schedule.name}
     ,iif(
         {is_cron(value->>{schedule.rule})},(value->>{schedule.next_at})-{day_ahead}
-        ,CAST({t} AS INT)+(value->>{schedule.rule}->>{rule.when})
+        ,CAST({t} AS INT)+(value->>{schedule.rule}->>'when')
     )
     ,value->>{schedule.group},value->>{schedule.event},value->>{schedule.rule}
 FROM json_each(:rows) WHERE 1
@@ -48,7 +45,7 @@ ON CONFLICT(name) DO UPDATE SET
     next_at=iif(next_at<={t} OR {timing(rule)} IS {timing(excluded.rule)},next_at,excluded.next_at),
     group_id=excluded.group_id, event=excluded.event, rule=excluded.rule
 -- Of two services that start together, the first keeps the job. The second reads that, and stops.
-WHERE excluded.rule->>{rule.worker} IS NULL OR excluded.rule->>{rule.worker}=s.rule->>{rule.worker} OR NOT {is_served}
+WHERE excluded.rule->>'worker' IS NULL OR excluded.rule->>'worker'=s.rule->>'worker' OR NOT {is_served}
 
 -- fragment: scheduled
 name IN (SELECT value FROM json_each(:names))
@@ -87,7 +84,7 @@ SELECT name,group_id,rule,next_at,last_at,paused
 FROM {schedules} s WHERE {scheduled}
 
 -- name: day_offset_read
-SELECT {day_ahead},{t}
+SELECT day_offset,t FROM {state}
 
 -- name: cron_schedules
 -- parameters: offset, tolerance
@@ -120,4 +117,4 @@ UPDATE {schedules} SET next_at=next_at+{day_ahead}-(:correction->>{correction.of
 
 -- name: day_store
 -- parameters: _, correction
-INSERT OR REPLACE INTO {day_offset}(id,seconds) SELECT 1,:correction->>{correction.offset}
+UPDATE {state} SET day_offset=:correction->>{correction.offset}

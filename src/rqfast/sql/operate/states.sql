@@ -24,7 +24,7 @@ WITH counted AS MATERIALIZED (
 ), reached AS MATERIALIZED (SELECT prefix, upto, ends+0.001 AS free_at FROM counted WHERE ends>0)
 
 -- fragment: running_now
-{running_under(lim)} AND r.until>=:now
+FROM {leased} r WHERE r.id>=lim.prefix AND r.id<lim.upto AND r.until>=:now
 
 -- fragment: claimed_now
 FROM {limit_claims} c WHERE c.prefix=lim.prefix AND c.at>{look_at}-lim.seconds

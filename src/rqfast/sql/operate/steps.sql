@@ -2,7 +2,6 @@
 -- a user, so their parameters are a plain ?.
 
 -- name: steps_drop
--- since: 4
 -- needed if: EXISTS(SELECT 1 FROM {steps})
 -- Steps disappear with their message. The first step creates this trigger, so queues without steps pay nothing.
 CREATE TRIGGER IF NOT EXISTS {steps_drop} AFTER DELETE ON {messages}

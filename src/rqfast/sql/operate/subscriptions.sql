@@ -8,31 +8,17 @@ id, digest
 
 -- name: report_keep
 -- short: worker=j
--- Runs after selections_save, and before worker_left. It is sent like a statement of a user.
-INSERT OR REPLACE INTO {reports}(digest,started_at,seen_at,serves,filters)
-SELECT worker->>{reporter.digest},w.started_at,{t},w.about->>'serves',s.filters
+-- Runs after worker_seen, and before worker_left. It is sent like a statement of a user.
+INSERT OR REPLACE INTO {reports}(digest,started_at,seen_at,subscriptions)
+SELECT worker->>{reporter.digest},w.started_at,{t},w.about->>'subscriptions'
 FROM (SELECT ? AS worker)
 CROSS JOIN {workers} w ON w.id=worker->>{reporter.id}
-CROSS JOIN {selections} s ON s.id=w.id
-
--- name: reports_keep_old
--- Workers before 0.3.0 leave no report when they stop. A pause makes one for them.
-INSERT OR REPLACE INTO {reports}(digest,started_at,seen_at,serves,filters)
-SELECT 'worker '||w.id,w.started_at,w.seen_at,w.about->>'serves',ifnull(s.filters,'[]')
-FROM {workers} w LEFT JOIN {selections} s ON s.id=w.id AND s.seen_at=w.seen_at
-WHERE NOT EXISTS(SELECT 1 FROM {reports} r WHERE r.seen_at>=w.seen_at AND r.serves=w.about->>'serves')
-
--- name: reports_forget
--- Replaces prune_reports once the table of pauses exists. A worker sends it at its start, unless a subscription of its
--- queue is paused. Only new workers add reports, so that is often enough.
-DELETE FROM {reports} INDEXED BY {r_seen} WHERE seen_at<{t}-{WEEK}
 
 -- fragment: all_reports
-SELECT w.about->>'serves',s.filters,sum({alive}),max(w.started_at),max(w.seen_at),max(w.seen_at)>={look_at}-{WEEK}
-FROM {workers} w LEFT JOIN {selections} s ON s.id=w.id AND s.seen_at=w.seen_at
-GROUP BY 1,2
+SELECT w.about->>'subscriptions',sum({alive}),max(w.started_at),max(w.seen_at),max(w.seen_at)>={look_at}-{WEEK}
+FROM {workers} w GROUP BY 1
 UNION ALL
-SELECT serves,filters,0,started_at,seen_at,seen_at>={look_at}-{WEEK} FROM {reports}
+SELECT subscriptions,0,started_at,seen_at,seen_at>={look_at}-{WEEK} FROM {reports}
 
 -- name: stats_reports
 -- parameters: now

@@ -10,24 +10,19 @@
 -- True for a message that no handler has returned to the queue. It may only have waited in a process that died.
 retried IS NULL AND error IS NULL
 
--- fragment: has_start
--- True if the last saved start of a message has had no outcome. Older workers set `retried`, but leave `started`.
-ifnull(started=0 OR started>ifnull(retried,0),0)
-
 -- name: pasts
 -- parameters: seqs
--- For each of these claimed messages: its failures, its crashes, has_start, when it expires, and whether a worker of
--- 0.2.0 has crashed in its last chance.
+-- For each of these claimed messages: its failures, its crashes, whether its last saved start has had no outcome, and
+-- when it expires.
 SELECT j.value,(
     SELECT json_array(
         ifnull(retried,0)-ifnull(forgiven,0)
         ,max(
-            ifnull(crashes+(started>ifnull(retried,0) AND started<attempts),ifnull(crashes,0))
+            ifnull(crashes+(started>0 AND started<attempts),ifnull(crashes,0))
             ,ifnull(retried,0)-ifnull(forgiven,0)<attempts-1  -- The first interruption always counts.
         )
-        ,{has_start}
+        ,started NOTNULL
         ,iif({is_untouched} AND NOT EXISTS(SELECT 1 FROM {steps} WHERE seq=j.value),expires*(expires<>{OVERDUE}),NULL)
-        ,EXISTS(SELECT 1 FROM {trials} WHERE attempt='attempt '||(attempts-1)||' of /'||j.value)
     )
     FROM {messages} WHERE seq=j.value  -- A join could scan the table.
 )

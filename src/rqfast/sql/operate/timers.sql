@@ -16,18 +16,13 @@ headers, time
 
 -- operation: run_timers
 timer_groups, timer_priority, timer_publish, timer_new_groups, expire, expire_delete, expire_never,
-operate_removes, timer_missed, timer_step, operate_ready, operate_drain, ended_line, ended_wake, ended_forget,
-timer_next
+operate_removes, timer_missed, timer_step, operate_ready, operate_drain, ended_wake, ended_forget, timer_next
 
 -- fragment: runs
 -- The timers j whose schedule s still has the expected next run.
 json_each(:timers) j
 CROSS JOIN {schedules} s ON s.name=j.value->>{timer.name}
     AND (j.value->>{timer.expected_at} IS NULL OR s.next_at=j.value->>{timer.expected_at} AND s.paused=0)
-
--- fragment: run_options
--- The priority and the expiry of the runs of schedule s as a JSON object, or NULL. `Rule.encode` puts it after "last ".
-nullif(substr(s.rule->>{rule.catch_up},6),'')
 
 -- fragment: waiting_run
 -- The seq of the last run of schedule s, if no handler has begun it and no operator has asked for it.
@@ -65,17 +60,17 @@ WHERE lane=:lane
 -- name: timer_priority
 -- As in a publish, only the first message of a group sets its priority. A run that is being replaced does not count.
 INSERT INTO {groups}(group_id,priority,turn)
-SELECT s.group_id,{run_options}->>'priority',{fresh_turn} FROM {runs}
-WHERE {run_options}->>'priority'>0 AND json_array_length(j.value,'$[{timer.runs}]')>0 AND NOT EXISTS(
+SELECT s.group_id,s.rule->>'priority',{fresh_turn} FROM {runs}
+WHERE s.rule->>'priority'>0 AND json_array_length(j.value,'$[{timer.runs}]')>0 AND NOT EXISTS(
     SELECT 1 FROM {messages} m INDEXED BY {m_head} WHERE m.group_id=s.group_id AND m.seq IS NOT j.value->>{timer.missed}
 )
 ON CONFLICT(group_id) DO UPDATE SET priority=excluded.priority
 
 -- name: timer_publish
-INSERT INTO {messages}({first_fields()},due,expires)
+INSERT INTO {messages}({fields()},due,expires)
 SELECT NULL,s.group_id,s.event,0,r.value->>{timer_run.headers},{t},NULL
     ,r.value->>{timer_run.time}  -- A run is due at its own time, so it comes before later messages of its group.
-    ,(r.value->>{timer_run.time})+({run_options}->>'expires')
+    ,(r.value->>{timer_run.time})+(s.rule->>'expires')
 FROM {runs}
 CROSS JOIN json_each(j.value,'$[{timer.runs}]') r
 ORDER BY j.key,r.key
@@ -132,13 +127,15 @@ WHERE name=timer.id
         SELECT min(next_at) AS time FROM {schedules} WHERE paused=0
         UNION ALL
         SELECT min(expires) FROM {messages} INDEXED BY {m_expires} WHERE expires IS NOT NULL
+        UNION ALL
+        SELECT {t} FROM {ended_limits}
     )
 )
 
 -- name: timer_next
 -- Find the next timer. It is still due if more messages have expired than one step removes, or if groups wait for a
 -- removed limit.
-UPDATE {state} SET next_timer=iif(EXISTS(SELECT 1 FROM {ended}),t,{first_timer})
+UPDATE {state} SET next_timer={first_timer}
 
 -- name: next_timer
 -- parameters: now

@@ -12,16 +12,6 @@ ON CONFLICT(id) DO UPDATE SET seen_at=excluded.seen_at, about=excluded.about
 -- name: worker_left
 DELETE FROM {workers} WHERE id=?->>{worker.id}
 
--- name: selections_save
--- short: worker=j
--- Runs together with worker_seen.
-INSERT OR REPLACE INTO {selections}(id,seen_at,filters)
-SELECT worker->>{worker.id},{t},worker->>{worker.about} FROM (SELECT ? AS worker)
-
--- name: selections_drop
--- Runs after worker_left and prune_workers.
-DELETE FROM {selections} WHERE id NOT IN (SELECT id FROM {workers})
-
 -- fragment: MAX_SILENCE
 -- Workers write once a minute.
 150
@@ -34,7 +24,6 @@ w.seen_at>={look_at}-{MAX_SILENCE}
 -- The live workers, in the order of their start.
 SELECT w.id,w.started_at,w.seen_at,w.about FROM {workers} w WHERE {alive} ORDER BY w.started_at,w.id
 
--- name: selections_live
+-- name: live_subscriptions
 -- parameters: now
--- What the live workers serve. NULL stands for a worker that does not report it.
-SELECT s.filters FROM {workers} w LEFT JOIN {selections} s ON s.id=w.id AND s.seen_at=w.seen_at WHERE {alive}
+SELECT w.about->>'subscriptions' FROM {workers} w WHERE {alive}

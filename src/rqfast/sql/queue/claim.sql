@@ -86,12 +86,11 @@ until={t}+:visibility AND turn={turn}
 
 -- fragment: claimed
 -- What a claim returns of each message, in the order of core/requests/wire.pxi. `expires` follows.
-{first_fields()},attempts,lock_expiry,{claimed_priority},{turn}
+{fields()},attempts,lock_expiry,{claimed_priority},{turn}
 
 -- fragment: small_fields
--- The small fields of a claimed message, for a JSON list. The CAST is for a group id that a legacy client has stored as
--- a blob, which JSON cannot hold. {x} is the table of group_id, with a dot.
--- Never add to them, because the stored views {taken} and {granted} begin with them.
+-- The small fields of a claimed message, for a JSON list. The CAST is for a group id that harel has stored as a blob,
+-- which JSON cannot hold. {x} is the table of group_id, with a dot.
 seq,CAST({x}group_id AS TEXT),rank,headers,"key",attempts,expires
 
 -- fragment: new_lease
@@ -144,7 +143,7 @@ ORDER BY m.seq
 -- name: claim_read
 -- parameters: token
 -- The messages of a claim, read after a lost reply.
-{claim_rows({first_fields(m.)})}
+{claim_rows({fields(m.)})}
 
 -- fragment: bare_fields
 -- The fields of the message m without its event and headers, which are not needed to unclaim it.

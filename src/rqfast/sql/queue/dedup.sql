@@ -47,7 +47,7 @@ WHERE value->>{publish.dedup_id} IS NOT NULL
 -- name: dedup_seqs
 -- parameters: rows
 -- After the publishes. Return the seqs of messages that may have been published before.
-UPDATE {state} SET busy=busy  -- This changes nothing, but /db/execute returns rows only for RETURNING.
+UPDATE {state} SET turn=turn  -- This changes nothing, but /db/execute returns rows only for RETURNING.
 RETURNING ({seqs_of_ids})
 
 -- name: dedup_seqs_again

@@ -7,7 +7,7 @@
 -- statements need not know followers. Reads find them in the view {following}.
 
 -- fragment: head_holds
--- True if the head of run {x} still has its lease. An older client can end it, and with it the whole run.
+-- True if the head of run {x} still has its lease.
 (SELECT locked_by FROM {messages} WHERE seq={x}.head) IS {x}.token
 
 -- fragment: of_claim
@@ -19,11 +19,9 @@
 {followers} WHERE {of_claim(token)}
 
 -- name: followers_end
--- since: 4.4
 -- needed if: EXISTS(SELECT 1 FROM {followers})
--- When a group is claimed again, delete the row of its expired run, so that each follower counts an attempt. It is a
--- trigger, so that this also happens if an older worker claims next. Only claims of runs create it, so queues without
--- runs pay nothing.
+-- When a group is claimed again, delete the row of its expired run, so that each follower counts an attempt. Only
+-- claims of runs create this trigger, so queues without runs pay nothing.
 CREATE TRIGGER IF NOT EXISTS {followers_end} AFTER UPDATE OF turn ON {groups} BEGIN
     DELETE FROM {followers} WHERE group_id=NEW.group_id;
 END
@@ -86,13 +84,12 @@ RETURNING json_array({small_fields()},{claimed_priority},{turn}),event,published
 
 -- name: run_claim_leases
 -- parameters: token, always
--- Lease the followers at once if one of them needs that, or if the history must record their claim. A hub always does,
--- because its clients may be older ones.
+-- Lease the followers at once if one needs that, if the history must record their claim, or on a tight volume.
 DELETE FROM {claimed_runs} AND (needs_leases OR seqs='[]' OR :always OR (SELECT keep FROM {state}) IS NOT NULL)
 
 -- fragment: run_rows
 -- short: claimed=c unleased=u
-SELECT {x},m.attempts+unleased,until,max(g.priority,0),g.turn,m.due,m.expires
+SELECT {x},m.attempts+unleased,until,max(g.priority,0),g.turn,m.expires,m.due
 FROM (
     SELECT seq,locked_by token,lock_expiry until,0 unleased FROM {messages} INDEXED BY {m_lock}
     WHERE locked_by IS NOT NULL AND {of_claim(locked_by)}
@@ -107,7 +104,7 @@ CROSS JOIN {groups} g INDEXED BY {g_key} ON g.group_id=m.group_id AND token GLOB
 -- name: run_read
 -- parameters: token
 -- The messages of the runs of a claim, read after a lost reply. A run is missing if its group was claimed from again.
-{run_rows({first_fields(m.)})}
+{run_rows({fields(m.)})}
 
 -- name: run_read_bare
 -- parameters: token

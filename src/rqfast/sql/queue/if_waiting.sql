@@ -5,7 +5,7 @@
 -- parameters: rows, lane
 -- Takes the place of publish_full and publish_expires if any row has if_waiting. A row's `expires` is a
 -- lifetime, in seconds after it is due. The column `expires` of a message is a time.
-INSERT INTO {offered}({first_fields()},due,lifetime,if_waiting,dedup_id)
+INSERT INTO {offered}({fields()},due,lifetime,if_waiting,dedup_id)
 SELECT {full_row}, value->>{publish.expires}, value->>{publish.if_waiting}, value->>{publish.dedup_id}
 FROM json_each(:rows)
 WHERE {stored}
@@ -46,7 +46,7 @@ ON CONFLICT(seq) DO UPDATE SET locked_by=NULL, lock_expiry=0
 
 -- fragment: store_or_merge
 -- Store a new message, or change the one that waits. The INSERT conflicts only if find_waiting has chosen a message.
-INSERT INTO {messages}({first_fields()},due,expires)
+INSERT INTO {messages}({fields()},due,expires)
 VALUES({becomes},NEW.group_id,NEW.event,NEW.rank,NEW.headers,NEW.published_at,NEW."key",NEW.due,NEW.due+NEW.lifetime)
 ON CONFLICT(seq) DO UPDATE SET
     event=iif({replaces},NEW.event,event),

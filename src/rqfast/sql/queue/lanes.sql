@@ -58,8 +58,7 @@ GROUP BY j.value->>{request.lane}
 UPDATE {state} SET
     t=max(t+:least_step,:now),  -- The step is above 0 for a defer, to put the message after all that are due.
     fresh=turn-1,               -- A new group's turn is just before that of the group served last.
-    turn=turn+:turns,           -- A transaction with claims takes 2 turns, any other none.
-    busy=1                      -- Mark the writes as ours (compat.sql).
+    turn=turn+:turns            -- A transaction with claims takes 2 turns, any other none.
 
 -- fragment: lost_position
 -- The position that `value`, an item of lost_a, stands for. An ack that was out of order in its run (runs.sql) is
@@ -109,6 +108,11 @@ WHERE {lane}.lane=share.id
     -- The first lane keeps the whole lists, which are the hub's reply. Its client ignores positions beyond its own.
     AND share.id<>:first_lane
 
+-- name: other_version
+-- parameters: queue, version
+-- Roll back a transaction of another queue, unless this one has finished its upgrade.
+UPDATE rqfast_schema SET version=NULL WHERE queue=:queue AND version<>:version  -- NOT NULL fails.
+
 -- name: other_time
 -- parameters: now
 -- Before a transaction of another queue publishes here. Move the time to that of the other queue.
@@ -120,13 +124,6 @@ WHERE t<:now AND (
         WHERE l.locked_by IS NOT NULL AND l.locked_by<>{PARKED} AND l.lock_expiry>=t
     )
 )
-
--- name: other_revision
--- parameters: queue
--- That transaction cannot upgrade this queue. Roll it back if the trigger offered_do is so old that it would look for a
--- key in all groups.
-UPDATE rqfast_schema SET revision=NULL  -- NOT NULL fails.
-WHERE queue=:queue AND (version,revision)<(4,11)
 
 -- name: other_lane
 -- parameters: lane

@@ -39,7 +39,6 @@ ifnull((
 ),0)
 
 -- name: g_line
--- since: 4.1
 -- The claimable groups and those of each line, by id. So a limit finds its own without reading blocked ones.
 CREATE INDEX IF NOT EXISTS {g_line} ON {groups}({line_or_time},group_id) WHERE ready_at IN (0,{LIMITED})
 
@@ -51,12 +50,7 @@ WHERE g.group_id>=l.prefix AND g.group_id<l.upto AND ready_at IN (0,{LIMITED})
         SELECT 0 UNION ALL SELECT substr(l.prefix,1,size) FROM {limit_sizes} WHERE size<length(l.prefix)
     )
 
--- name: limit_free_drop
-DROP TRIGGER IF EXISTS {limit_free}
-
 -- name: limit_free
--- since: 4
--- changed: 4.1
 -- needed if: EXISTS(SELECT 1 FROM {limits} WHERE again>{t})
 -- Make the lines of a group due when it is claimed, settled, paused or emptied.
 CREATE TRIGGER IF NOT EXISTS {limit_free} AFTER UPDATE OF ready_at ON {groups}
@@ -104,13 +98,11 @@ WHERE l.again={PICKED} AND NOT EXISTS(SELECT 1 FROM {ahead})
 ORDER BY l.prefix DESC
 
 -- name: opening
--- since: 4.1
 -- A view with a trigger is SQLite's procedure. Each inserted row is a call, which can have a LIMIT of its own.
 CREATE VIEW IF NOT EXISTS {opening}(prefix,upto,places,wanted,wider) AS SELECT 0,0,0,0,0 WHERE 0
 
 -- name: opening_do
--- since: 4.1
--- needed if: EXISTS(SELECT 1 FROM sqlite_master WHERE type='view' AND instr(sql,'{opening}'))
+-- needed if: EXISTS(SELECT 1 FROM sqlite_master WHERE name='{opening}')
 -- Let groups leave a line. If they are more than there are places, limit_claim refuses the late ones.
 CREATE TRIGGER IF NOT EXISTS {opening_do} INSTEAD OF INSERT ON {opening}
 BEGIN
@@ -130,12 +122,10 @@ BEGIN
 END
 
 -- name: leaving
--- since: 4.1
 CREATE VIEW IF NOT EXISTS {leaving}(r,wider,asked) AS SELECT 0,0,0 WHERE 0
 
 -- name: leaving_do
--- since: 4.1
--- needed if: EXISTS(SELECT 1 FROM sqlite_master WHERE type='view' AND instr(sql,'{leaving}'))
+-- needed if: EXISTS(SELECT 1 FROM sqlite_master WHERE name='{leaving}')
 -- Move the group with the rowid r to the next wider line. If there is none, it becomes claimable.
 CREATE TRIGGER IF NOT EXISTS {leaving_do} INSTEAD OF INSERT ON {leaving}
 BEGIN

@@ -49,9 +49,8 @@ paused OR next_timer<={t} OR EXISTS(SELECT 1 FROM {limits})
 -- fragment: finish_message
 -- Begin a request, and ack one message.
 REPLACE INTO {lane}(lane,n,at,lost_a) VALUES(:lane,{next_number},{t},'[]');
-UPDATE {state} SET t={t},busy=ifnull((SELECT 1 {own_message}),{refuse});
+UPDATE {state} SET t=ifnull((SELECT {t} {own_message}),{refuse});
 DELETE FROM {messages} WHERE seq=:seq;
-UPDATE {state} SET busy=0;
 UPDATE {groups} SET ready_at={ready_at} WHERE group_id=:group_id;
 DELETE FROM {groups} WHERE group_id=:group_id AND ready_at={EMPTY}
 

@@ -37,14 +37,14 @@ json_array(n,base,json(lost_a),json(lost_n))
 
 -- name: outcome
 -- parameters: lane
--- End a request. /db/execute returns rows only for RETURNING, but /db/request prepares each statement three times. If a
--- server returns no rows, the client reads outcome_again.
-UPDATE {state} SET busy=0 RETURNING {of_lane},t,{plain_hint}
+-- End a request. The UPDATE changes nothing. /db/execute returns rows only for RETURNING, but /db/request prepares each
+-- statement three times. If a server returns no rows, the client reads outcome_again.
+UPDATE {state} SET turn=turn RETURNING {of_lane},t,{plain_hint}
 
 -- name: outcome_high
 -- parameters: lane
 -- The same for a claim with min_priority.
-UPDATE {state} SET busy=0 RETURNING {of_lane},t,{work_hint}
+UPDATE {state} SET turn=turn RETURNING {of_lane},t,{work_hint}
 
 -- name: outcome_again
 -- parameters: lane

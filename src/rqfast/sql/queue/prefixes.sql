@@ -13,13 +13,11 @@
 substr({x},1,length({prefix}))={prefix}
 
 -- name: g_prefix
--- since: 4.1
 -- for each: length
 -- The claimable groups of each prefix in turn order, then the blocked ones by the time when they are ready.
 CREATE INDEX IF NOT EXISTS {g_prefix} ON {groups}(substr(group_id,1,#),ready_at+0,turn)
 
 -- name: g_ranked
--- since: 4.1
 -- for each: length
 -- The same by priority. It has only the groups with a priority, and those in the line of a limit.
 CREATE INDEX IF NOT EXISTS {g_ranked} ON {groups}(substr(group_id,1,#),{line_or_time},priority DESC,turn)
@@ -36,12 +34,12 @@ SELECT
             ORDER BY group_id LIMIT 1 OFFSET :many-1
         )
     ),
-    (SELECT json_group_array(name) FROM sqlite_master WHERE type='index' AND tbl_name='{groups_raw}')
+    (SELECT json_group_array(name) FROM sqlite_master WHERE type='index' AND tbl_name='{groups}')
 
 -- name: prefix_guard
 -- Roll back if there are too many indexes now, because other processes have created some too. The parameters are the
 -- pattern of their names and the maximum. (This is sent like a statement of a user, who writes ? without a number.)
-UPDATE {state} SET busy=NULL WHERE (SELECT count(*) FROM sqlite_master WHERE name GLOB ? AND tbl_name='{groups_raw}')>?
+UPDATE {state} SET turn=NULL WHERE (SELECT count(*) FROM sqlite_master WHERE name GLOB ? AND tbl_name='{groups}')>?
 
 -- name: wake_indexed
 -- parameters: count, _, bounds

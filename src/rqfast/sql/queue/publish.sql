@@ -60,7 +60,7 @@ value->>{publish.key},
 -- name: publish_full
 -- parameters: rows, lane
 -- Store messages with options.
-INSERT INTO {messages}({first_fields()},due)
+INSERT INTO {messages}({fields()},due)
 SELECT {full_row}
 FROM json_each(:rows)
 WHERE {stored}

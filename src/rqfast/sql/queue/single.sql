@@ -31,10 +31,9 @@ INSERT INTO {groups}(group_id,priority,turn) VALUES(:group_id,:priority,(SELECT 
 FROM {messages} WHERE seq=:seq AND locked_by=:token AND group_id=:group_id
 
 -- name: single_step
--- parameters: now, turns, busy
--- Like clock_step. busy tells the triggers of compat.sql that a write is not from a legacy worker. Only an ack sets it,
--- because they recognize a claim by its token.
-UPDATE OR FAIL {state} SET t=max(t,:now),fresh=turn-1,turn=turn+:turns,busy=:busy
+-- parameters: now, turns
+-- Like clock_step.
+UPDATE OR FAIL {state} SET t=max(t,:now),fresh=turn-1,turn=turn+:turns
 WHERE id=1  -- SQLite has less to do if it knows that there is only one row.
 
 -- name: single_held
@@ -50,10 +49,6 @@ DELETE {own_message}
 -- parameters: group_id
 -- Like groups_ready.
 UPDATE OR FAIL {groups} INDEXED BY {g_key} SET ready_at={ready_at} WHERE group_id=:group_id
-
--- name: single_end
--- Clear busy after an ack, or after a publish on rqlite that leaves out outcome.
-UPDATE OR FAIL {state} SET busy=0 WHERE id=1
 
 -- name: single_stamp
 -- parameters: visibility
@@ -77,4 +72,4 @@ LEFT JOIN {messages} m INDEXED BY {m_lock} ON m.group_id=g.group_id AND lock_exp
 
 -- name: single_outcome
 -- The last seq, the time, and the hint of outcome.
-SELECT (SELECT seq FROM sqlite_sequence WHERE name='{messages_raw}') AS seq,t,{plain_hint} AS hint FROM {state}
+SELECT (SELECT seq FROM sqlite_sequence WHERE name='{messages}') AS seq,t,{plain_hint} AS hint FROM {state}

@@ -39,8 +39,7 @@ RETURNING (SELECT v FROM {told} WHERE id=:lane) AS v,t
 
 -- name: stored_turn
 -- parameters: _, _, now
--- Like clock_step, for a claim without an ack. It does not set busy, because the triggers of compat.sql recognize the
--- claim by its token.
+-- Like clock_step, for a claim without an ack.
 UPDATE {state} SET t=max(t,:now),turn=turn+2
 -- The view is never read. It makes this statement fail if a table or an index of the claim is missing, which rolls the
 -- request back. If only the claim failed, rqlite v8 would commit the rest, because the claim has RETURNING.

@@ -1,11 +1,9 @@
 """Create admin operations and queries from checked arguments, and convert rows to results."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 
@@ -30,8 +28,6 @@ from ...messages import (
 )
 from .paused_groups import PausedGroups, PauseReader
 
-R = TypeVar("R")
-
 PARKED = "__parked__"
 STATES = ("ready", "running", "retrying", "delayed", "paused", "sleeping", "failing")
 ORDERS = ("oldest", "depth", "attempts", "name", "blocked")
@@ -45,9 +41,6 @@ NOT_BLOCKED = 1 << 62
 _MORE = len(FIELDS) + 5
 # The first page of the history or of the newest dead letters starts before this time and id.
 NEWEST = (9e15, SORTS_LAST)
-
-# Marks an overdue handler in the list "serves" of a worker's report. Older clients refuse a report with new keys.
-OVERDUE = "overdue handler "
 
 
 def _discard(count: int) -> None:
@@ -169,7 +162,7 @@ class AdminFactory:
 
     # -- reads --------------------------------------------------------------------------------------------
 
-    def _query(self, answer: Callable[[list[Rows]], R], *reads: list[Any], may_be_slow: bool = True) -> Query[R]:
+    def _query[R](self, answer: Callable[[list[Rows]], R], *reads: list[Any], may_be_slow: bool = True) -> Query[R]:
         """Create a query. Each read is a statement's name and its parameters."""
         texts = self._statements.operate
         statements = [[texts[read[0]], *read[1:]] for read in reads]
@@ -425,13 +418,10 @@ def _age(now: float, since: float | None) -> float | None:
 
 
 def _about_worker(text: str) -> dict[str, Any]:
-    about = orjson.loads(text)
-    about.pop("modules", None)  # Only workers read these.
-    return {
-        **about,
-        "serves": [one for one in about["serves"] if not one.startswith(OVERDUE)],
-        "overdue": [one.removeprefix(OVERDUE) for one in about["serves"] if one.startswith(OVERDUE)],
-    }
+    about: dict[str, Any] = orjson.loads(text)
+    del about["modules"]  # Only workers read these.
+    serves = [f"{one['name']} ({one['description']})" for one in about.pop("subscriptions")]
+    return about | {"serves": serves}
 
 
 def _readable(stored: str) -> str:

@@ -1,13 +1,9 @@
 """Internal reads that the web page and the command line share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, NamedTuple
-
-import orjson
 
 from ..._core import check_id
 from ...arguments.group_filter import name_range, prefix_upper_bound
@@ -17,6 +13,7 @@ from ..sync import Transport
 from .admin import NEWEST, json_list
 from .error_kinds import Summary, kind_of
 from .paused_groups import PRIORITIES, PausedGroups
+from .subscriptions import reported_selections
 
 # How many summaries are read at a time, or how many groups are counted.
 PAGE = 2000
@@ -130,13 +127,16 @@ class OperatorApi:
         return [name for (name,) in self._rows("groups_held_up", self._admin._now(), json_list(also), limit)]
 
     def unserved(self, *, among: Sequence[str] | None = None, limit: int = MAX_EXAMPLES) -> Unserved:
-        """Find ready groups that no live worker would claim. There are none unless all workers report their groups."""
+        """Find ready groups that no live worker would claim. There are none if no worker is alive."""
         now = self._admin._now()
-        reports = {filters for (filters,) in self._rows("selections_live", now)}
-        if not reports or None in reports:
+        reports = {report for (report,) in self._rows("live_subscriptions", now)}
+        if not reports:
             return Unserved()
         names, prefixes = set[str](), set[tuple[str, str, int]]()
-        for groups, prefix, least in (one for report in reports for one in orjson.loads(report)):
+        for _, selected, least in (one for report in reports for _, one in reported_selections(report)):
+            if selected is None:
+                continue
+            groups, prefix = selected.groups, selected.prefix
             if groups is not None:
                 names.update(f"{priority}{name}" for name in groups for priority in PRIORITIES[least:])
             elif prefix or least:

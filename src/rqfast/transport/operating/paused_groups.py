@@ -1,29 +1,23 @@
 """Finds the groups that only paused subscriptions serve, for the reads that show a state."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
 from operator import attrgetter
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import orjson
 
 from ...arguments.group_filter import GroupFilter, prefix_upper_bound
 from ...backends.base import Query, QueueInfo, Rows
 from ...dispatch.claims.jobs import Job
-from ...errors import RqfastError
 from ...messages import FoundMessage
-from ...sql.paused_subscriptions import PAUSED, PAUSES
+from ...sql.paused_subscriptions import PAUSED
 from .subscriptions import KnownSubscription, known_subscriptions
 
-R = TypeVar("R")
-
 PRIORITIES = range(5)
-_NOTHING: Query[None] = Query([], [], lambda rows: None)
 
 
 class _Served(NamedTuple):
@@ -111,10 +105,9 @@ class PauseReader:
     def __init__(self, queue: QueueInfo) -> None:
         self._now = queue.now
         self._texts = queue.statements.operate
-        self._statements = queue.statements
         self._last = PausedGroups()
 
-    def read(self, make_query: Callable[[PausedGroups], Query[R]]) -> Job[R]:
+    def read[R](self, make_query: Callable[[PausedGroups], Query[R]]) -> Job[R]:
         """Return the result of the query for the groups that are paused now."""
         assumed = self._last
         result, names, reports = yield from self._with_pauses(make_query(assumed))
@@ -128,27 +121,12 @@ class PauseReader:
         messages, names, reports = yield from self._with_pauses(query)
         return list(map(PausedGroups(known_subscriptions(reports, names)).mark, messages))
 
-    def with_names(self, query: Query[R]) -> Job[tuple[R, set[str]]]:
+    def with_names[R](self, query: Query[R]) -> Job[tuple[R, set[str]]]:
         """Return the result of a query, and the names of all paused subscriptions of the database."""
         result, names, _ = yield from self._with_pauses(query)
         return result, names
 
-    def _with_pauses(self, query: Query[R]) -> Job[tuple[R, set[str], Rows]]:
-        if self._statements.has_pauses_table:
-            try:
-                return (yield from self._with_table(query))
-            except RqfastError as error:
-                # The restore of an older backup removes the table.
-                if f"no such table: {PAUSES}" not in str(error):
-                    raise
-        result, [[has_table]] = yield _extend(query, stats_has_pauses=[self._texts["stats_has_pauses"]])
-        self._statements.has_pauses_table = bool(has_table)
-        if not has_table:
-            return result, set(), []
-        _, names, reports = yield from self._with_table(_NOTHING)
-        return result, names, reports
-
-    def _with_table(self, query: Query[R]) -> Job[tuple[R, set[str], Rows]]:
+    def _with_pauses[R](self, query: Query[R]) -> Job[tuple[R, set[str], Rows]]:
         read = [self._texts["stats_reports_if_paused"], self._now()]
         result, names, reports = yield _extend(query, paused_subscriptions=[PAUSED], stats_reports_if_paused=read)
         return result, {str(name) for (name,) in names}, reports

@@ -1,9 +1,5 @@
 """Finds the subscriptions of a queue in the reports of its workers, and pauses them."""
 
-from __future__ import annotations
-
-import ast
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -21,19 +17,12 @@ from ...sql.paused_subscriptions import change_pause
 if TYPE_CHECKING:
     from ..sync import Transport
 
-_LITERAL = r"""(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")"""
-# An item of `WorkerInfo.serves`. Workers of all releases report the name of a subscription only there.
-_SERVED = re.compile(
-    rf"(?P<name>.+?) \((?P<text>(?:every group|groups (?P<prefix>{_LITERAL})\.\."
-    rf"|groups? (?P<groups>{_LITERAL}(?:, {_LITERAL})*)(?P<cut>, \.\.)?)(?P<table> of table .+)?)\)",
-    re.DOTALL,
-)
 # Workers that ended within this many seconds of each other have ended together.
 TOGETHER = 150.0
 
 
 class Selection(NamedTuple):
-    """What a subscription serves. `groups` is None for a user table, and if an old worker has named only some."""
+    """What a subscription serves. `groups` is None for a user table, or if they are unknown."""
 
     text: str
     groups: GroupFilter | None
@@ -107,8 +96,8 @@ def known_subscriptions(rows: Rows, paused: set[str]) -> list[KnownSubscription]
     turn paused after a week, and no autoscaler would start its workers again.
     """
     reports = defaultdict[str, list[_Report]](list)
-    for serves, filters, *facts in rows:
-        for name, selection in _parse(serves, filters):
+    for subscriptions, *facts in rows:
+        for name, selection in reported_selections(subscriptions):
             reports[name].append(_Report(selection, *facts))
     last = {name: max(found, key=lambda one: one.seen_at) for name, found in reports.items()}
     known = [
@@ -125,18 +114,12 @@ def known_subscriptions(rows: Rows, paused: set[str]) -> list[KnownSubscription]
     ]
 
 
-def _parse(serves: str | None, filters: str | None) -> Iterator[tuple[str, Selection]]:
-    """Yield the subscriptions of a report. `filters` has those of the queue in the same order, unless it is old."""
-    exact = iter(orjson.loads(filters or "[]"))
-    for found in filter(None, map(_SERVED.fullmatch, orjson.loads(serves or "[]"))):
-        selected, least = None, 0
-        if not found["table"] and (reported := next(exact, None)):
-            groups, prefix, least = reported
-            selected = GroupFilter(groups and tuple(groups), prefix)
-        elif not found["table"] and not found["cut"]:
-            groups = ast.literal_eval(f"({found['groups']},)") if found["groups"] else None
-            selected = GroupFilter(groups, ast.literal_eval(found["prefix"] or "None"))
-        yield found["name"], Selection(found["text"] + (f" from priority {least}" if least else ""), selected, least)
+def reported_selections(subscriptions: str) -> Iterator[tuple[str, Selection]]:
+    """Yield the name and the selection of each subscription in a worker's report."""
+    for one in orjson.loads(subscriptions):
+        selected, least = one["selection"], one["min_priority"]
+        groups = selected and GroupFilter(selected["groups"] and tuple(selected["groups"]), selected["prefix"])
+        yield one["name"], Selection(one["description"] + (f" from priority {least}" if least else ""), groups, least)
 
 
 def _current(reports: Sequence[_Report]) -> list[Selection]:
@@ -162,8 +145,7 @@ def paused_names(transport: Transport[Any]) -> set[str]:
 def set_paused(transport: Transport[Any], name: str, is_paused: bool) -> bool:
     """Pause or resume a subscription in all queues of the database. Return whether that is a change."""
     was_paused = check_id(name, "subscription") in paused_names(transport)
-    keep = [[transport._admin._statements.operate["reports_keep_old"]]] if is_paused else []
-    _, statements, _ = transport._operations.additions((), change_pause(name, is_paused) + keep)
+    _, statements, _ = transport._operations.additions((), change_pause(name, is_paused))
     transaction = Transaction([], [], statements)
     transport._run(transaction, transaction)
     return was_paused != is_paused

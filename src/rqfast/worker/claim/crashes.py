@@ -5,10 +5,7 @@ counts as a crash, but changes nothing else. From then on, a worker saves each s
 only an interrupted start counts.
 """
 
-from __future__ import annotations
-
 import logging
-import math
 from operator import attrgetter
 
 from ...errors import RqfastError
@@ -42,9 +39,6 @@ class CrashCounter:
             Unavailable, OutcomeUnknown: the database did not answer.
         """
         again = self._source.claimed_before(messages_of(claimed))
-        for delivery in claimed if again else ():
-            # If a worker of an earlier release gets a message after its last attempt, it is a dead letter.
-            delivery.goes_first = delivery.message.attempts >= (self._subscription.max_attempts or math.inf)
         unknown = [one for one in again if not self._settler.failures.has_only_failed(one)]
         if not unknown:
             return

@@ -1,20 +1,16 @@
 """Reports to the database that a worker is alive, what it serves and how long its handlers take."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any
 
 import orjson
 
 from ...errors import RqfastError
 from ...transport.aio import AsyncTransport
-from ...transport.operating.admin import OVERDUE
-from ..subscription import Subscription
 
 log: logging.Logger = logging.getLogger("rqfast.worker")
 
@@ -30,7 +26,8 @@ class Heartbeat:
     """Writes one row for the worker, once a minute, and a copy that outlasts it (sql/operate/subscriptions.sql).
 
     Args:
-        describe: returns what to report, the last fields of `WorkerInfo`.
+        describe: returns what to report: the fields of `WorkerInfo` that only the worker knows, with `subscriptions`
+            instead of `serves`, and `modules`.
         overdue: returns `WorkerInfo.overdue`.
     """
 
@@ -54,19 +51,15 @@ class Heartbeat:
         self._is_announced = True
         await self._api.run([self._statement("worker_seen", orjson.dumps(self._describe()).decode())])
 
-    def start(self, subscriptions: Iterable[Subscription], *, prune: bool) -> None:
-        """Start to report. With `prune`, the first report deletes those that are older than a week."""
-        of_queue = [one for one in subscriptions if one.address is None]
-        filters = [(one.selection.groups, one.selection.prefix, one.min_priority) for one in of_queue]
-        selections = self._statement("selections_save", orjson.dumps(filters).decode())
-        digest = hashlib.sha256(orjson.dumps([self._describe()["serves"], filters])).hexdigest()[:16]
+    def start(self) -> None:
+        """Start to report."""
+        digest = hashlib.sha256(orjson.dumps(self._describe()["subscriptions"])).hexdigest()[:16]
         self._copy = self._statement("report_keep", digest)
-        once = [[self._api.statements.operate["reports_forget"]]] if prune else []
-        self._task = asyncio.create_task(self._run(selections, once), name="rqfast: heartbeat")
+        self._task = asyncio.create_task(self._run(), name="rqfast: heartbeat")
 
     async def stop(self, timeout: float) -> None:
         """Report that the worker has ended, unless that takes too long."""
-        leave = [self._statement("worker_left"), [self._api.statements.operate["selections_drop"]]]
+        leave = [self._statement("worker_left")]
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
@@ -79,19 +72,17 @@ class Heartbeat:
         except (RqfastError, TimeoutError) as error:
             log.debug("could not report the end of worker %r: %s", self._worker_id, error)
 
-    async def _run(self, selections: list[str], once: list[list[str]]) -> None:
+    async def _run(self) -> None:
         while True:
-            about, overdue = self._describe(), self._overdue()
-            about["serves"] += [OVERDUE + text for text in overdue]
+            about = self._describe()
             seen = self._statement("worker_seen", orjson.dumps(about).decode())
             try:
-                await self._api.run([seen, selections, self._copy, *once])
+                await self._api.run([seen, self._copy])
             except RqfastError as error:
                 log.debug("could not report that worker %r is alive: %s", self._worker_id, error)
-            once = []
             for _ in range(math.ceil(INTERVAL / CHECK_INTERVAL)):
                 await asyncio.sleep(min(INTERVAL, CHECK_INTERVAL))
-                if self._overdue() != overdue:
+                if self._overdue() != about["overdue"]:
                     break
 
     def _statement(self, name: str, *values: str) -> list[str]:

@@ -1,7 +1,5 @@
 """Pauses and resumes subscriptions. The database stores which ones are paused, and every worker polls it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence
@@ -9,7 +7,7 @@ from typing import Any
 
 from ...backends.base import Query
 from ...errors import RqfastError
-from ...sql.paused_subscriptions import PAUSED, PAUSES_TABLE_EXISTS, change_pause
+from ...sql.paused_subscriptions import PAUSED, change_pause
 from ...transport.aio import AsyncTransport
 from ...transport.operating.subscriptions import KnownSubscription, known_subscriptions
 from ...transport.user_sql import Database
@@ -69,8 +67,6 @@ class Pauses:
 
     async def _read(self) -> set[str]:
         """Return the names of the paused subscriptions."""
-        if not (await self._database.query(PAUSES_TABLE_EXISTS))[0][0]:
-            return set()
         return {str(row[0]) for row in await self._database.query(PAUSED)}
 
     async def change(self, method: str, name: str) -> None:

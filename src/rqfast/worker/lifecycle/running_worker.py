@@ -1,7 +1,5 @@
 """Runs a worker from its start to its stop on an open transport."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -207,7 +205,7 @@ class RunningWorker:
             consumer.routes = routes if consumer.subscription.address is None else None
             consumer.start()
         self._watching = self.loop.create_task(watch_schedules(self.transport, self._worker.schedules))
-        self._heartbeat.start((consumer.subscription for consumer in self.consumers), prune=not paused)
+        self._heartbeat.start()
         served = ", ".join(f"{one.name} ({one.subscription.description})" for one in self.consumers)
         log.info("worker %r serves %s on %s", self._worker.name, served, self.transport)
         self.ready.set()
@@ -220,11 +218,21 @@ class RunningWorker:
         return {
             "name": self._worker.name,
             "version": self._worker.version,
-            "serves": [f"{one.name} ({one.subscription.description})" for one in self.consumers],
+            "subscriptions": [
+                {
+                    "name": one.name,
+                    "description": one.description,
+                    "selection": one.selection if one.address is None else None,
+                    "min_priority": one.min_priority,
+                }
+                for one in (consumer.subscription for consumer in self.consumers)
+            ],
             "handled": counts.handled,
             "failed": counts.failed,
             "mean_seconds": seconds / calls if calls else None,
-        } | ({"modules": self._worker._job_modules} if self._worker._job_modules else {})
+            "overdue": self._overdue(),
+            "modules": self._worker._job_modules,
+        }
 
     def _overdue(self) -> list[str]:
         overdue = [one for consumer in self.consumers for one in consumer.active.copy() if one.is_overdue]

@@ -4,8 +4,6 @@ Two such workers are different services if their jobs of one name come from diff
 subscription in common. The second condition lets a deploy move a job to another module.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from pathlib import Path
@@ -31,13 +29,13 @@ def module_of(handler: Callable[..., Any]) -> str:
 
 async def refuse_shared_job(transport: AsyncTransport[Any], own: dict[str, Any]) -> None:
     """Raise `ConfigError` if another live service without a name has one of the jobs in the report `own`."""
-    if "modules" not in own:
+    if not own["modules"]:
         return
     api = transport.worker_api
     [rows] = await api.read(["workers"], [[api.statements.operate["workers"], api.now()]])
     for worker_id, *_, text in rows:
         other = orjson.loads(text)
-        for job, module in other.get("modules", {}).items():
+        for job, module in other["modules"].items():
             if job in own["modules"] and _differ(module, own["modules"][job]) and not _share_more(own, other, job):
                 raise ConfigError(
                     f"the job {job!r} of module {own['modules'][job]!r} has the name of a job of module {module!r}, "
@@ -54,4 +52,5 @@ def _differ(first: str, second: str) -> bool:
 
 
 def _share_more(own: dict[str, Any], other: dict[str, Any], job: str) -> bool:
-    return any(text in other["serves"] and not text.startswith(f"{job} (") for text in own["serves"])
+    theirs = {(one["name"], one["description"]) for one in other["subscriptions"]}
+    return any(one["name"] != job and (one["name"], one["description"]) in theirs for one in own["subscriptions"])

@@ -1,7 +1,5 @@
 """The interface for message sources, and its implementation for the queue."""
 
-from __future__ import annotations
-
 import logging
 from asyncio import CancelledError, Future, Task, gather
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
@@ -339,7 +337,7 @@ class QueueSource(MessageSource):
                     message.seq, message.group_id, group, refused,
                 )  # fmt: skip
         if cause is not None and (traceback := describe_traceback(cause)):
-            save = [self._api.statements.operate["traceback_save"], message.seq, traceback]
+            save = [self._api.statements.operate["traceback_save"], traceback, message.seq]
             with_statements = [*with_statements, save]
         return self._api.dead_letter(message, reason, error, with_statements)
 
@@ -365,13 +363,12 @@ class QueueSource(MessageSource):
         return [one for one in messages if one.attempts > 1]
 
     async def pasts(self, messages: Sequence[Lease[Any]]) -> dict[int, Past]:
-        attempts = {one.seq: one.attempts for one in messages}
-        [rows] = await self._api.read(["pasts"], [[self._api.statements.operate["pasts"], str(list(attempts))]])
+        seqs = str([one.seq for one in messages])
+        [rows] = await self._api.read(["pasts"], [[self._api.statements.operate["pasts"], seqs]])
         pasts = {}
         for seq, text in rows:
             if text is not None:
-                failures, crashes, has_start, expires, has_crashed_alone = orjson.loads(text)
-                failures = attempts[seq] - 1 if has_crashed_alone else failures
+                failures, crashes, has_start, expires = orjson.loads(text)
                 pasts[seq] = Past(failures, crashes, bool(has_start) and crashes >= SUSPECT_CRASHES, expires)
         return pasts
 

@@ -8,8 +8,6 @@ The identity comes only from the addresses in the URL. Behind a tunnel, an addre
 any database. So a client uses no such address before it knows the identity.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re
@@ -23,7 +21,7 @@ import orjson
 
 from ....call_future import cancel_tasks
 from ....errors import SchemaError, Unavailable
-from ....sql import read_statements
+from ....sql.loader import FILES
 from .concurrently import both
 from .connector import wait_for_address
 from .replies import ReplyKind, SendResult, classify_reply
@@ -114,7 +112,7 @@ class Identity:
         self._strays: frozenset[str] = frozenset()
         # Advertised addresses that lead to another cluster. It has the same identity if it was loaded from a backup.
         self._outsiders: set[str] = set()
-        statements = read_statements("opening.sql")[0]
+        statements = FILES.templates("opening.sql")
         self._read, self._guard = statements["identity_read"], statements["identity_guard"]
         self._read_with_table = statements["identity_and_table"]
         self._read_queue = statements["registry_has"]

@@ -4,8 +4,6 @@ HTTP 200 can be a failure, and a write whose reply was lost is usually applied. 
 before the request is logged count as *not applied*. Others are *unknown*.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import errno
@@ -212,8 +210,8 @@ def _of_slots(errors: list[tuple[int, str]], node: str, statements: list[str], l
         return SendResult(ReplyKind.NUMBER_REFUSED, text)
     if name == FOLLOW and text == f"NOT NULL constraint failed: {lane_table}.at":
         return SendResult(ReplyKind.EARLY, text)
-    # The statement of a lone call writes to a view, which is missing after the restore of an older backup. Fall back to
-    # the full statements. If a real table is missing too, they report it.
+    # The statement of a lone call writes to a view, which someone may have dropped. Fall back to the full statements.
+    # If a real table is missing too, they report it.
     if len(statements) == 1 and name.startswith("lone_") and (text == UNUSUAL or text.startswith("no such table")):
         return SendResult(ReplyKind.UNUSUAL, text)
     if text.startswith(_NODE_LOCAL_ERRORS):
