@@ -38,7 +38,7 @@ def subscriptions(url: Url = None, queue: Queue = None, json: Json = False) -> N
     The backlog is all messages of the groups that a subscription serves. A subscription stays in the list for a week
     after its last worker has ended, and as long as it is paused.
     """
-    # Operators look at their pauses before they start new workers, when an upgrade locks out no running process.
+    # Operators check their pauses before they start new workers. Upgrading a closed file stops no running process.
     with (open_queue if is_closed_file(url) else open_to_read)(url, queue) as transport:
         queue = name_of(transport)
         found = count_backlogs(transport, read_subscriptions(transport, all_pauses=True))

@@ -1,1 +1,1 @@
-"""Upgrades the tables of earlier releases, and takes over those of harel. Nothing else knows these tables."""
+"""Upgrades the tables of earlier releases, and takes over those of harel."""

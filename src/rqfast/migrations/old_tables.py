@@ -8,14 +8,14 @@ from ..sql.names import harel_prefix, quote
 
 # Each write of an old process begins with one of these two, so dropping them locks it out.
 LOCKS = ("state", "lane")
-# Each table, in the order in which their rows move, with the revision of version 4 that added it. A client of an
-# earlier one left it behind when it dropped a queue, so its rows may belong to a former queue of the same name.
+# The tables in the order in which their rows move, each with the revision of version 4 that added it. An older client
+# did not drop such a table with its queue. So if the queue's revision is lower, the rows belong to a dropped queue.
 TABLES = {
     "groups": 0, "messages": 0, "followers": 4, "trials": 3, "steps": 0, "dedup": 0, "dead": 0, "tracebacks": 1,
     "history": 0, "replayed": 7, "schedules": 0, "day_offset": 1, "limits": 0, "limit_counts": 0, "limit_sizes": 0,
     "limit_claims": 0, "crashed": 6, "imports": 2, "ended": 5, "workers": 0, "selections": 1, "reports": 7,
 }  # fmt: skip
-# What remains of these is computed, so their rows do not move.
+# The upgrade converts or recomputes these tables instead of moving their rows.
 COMPUTED = ("ended", "workers", "selections", "reports")
 # The columns that can be large.
 PAYLOADS = ("event", "result", "traceback")
@@ -31,7 +31,7 @@ _COLUMN = re.compile(r"\bOLD\.(\w+)")
 
 
 def old_names(queue: str | None) -> dict[str, str]:
-    """Return the real name of each old table and view. The default queue and a queue of harel used harel's two."""
+    """Return the real name of each old table and view. The default queue and harel's used harel's names."""
     owner = harel_prefix(queue)
     prefix = "rqfast_" if queue is None else f"rqfast_{queue}_" if owner is None else f"rqfast__{owner}_"
     names = {name: prefix + name for name in (*LOCKS, *TABLES, *VIEWS, HAREL_ALLOWED)}

@@ -112,7 +112,7 @@ class Upgrade:
             made += self._dropping("view", old_tables.VIEWS) + self._dropping("table", LOCKS)
         counter = [self._statements.backup["counter_add"], self._statements.names["messages"], 0]
         made += [counter, [sql["keep_ids"]], *attached.values()]
-        # Each default queue on rqlite allowed harel's programs, so that alone does not show that there are any.
+        # Every default queue on rqlite allowed harel's publishers, so look for proof that this one had some.
         if version == HAREL or (
             self._old[old_tables.HAREL_ALLOWED] in attached
             and (await self._was_harels() or await self._value(sql["has_message_of_harel"]))

@@ -40,7 +40,7 @@ async def missing_objects(database: Tables, statements: Statements, existing: Ma
     # The conditions need sound tables.
     if all(existing.get(one.name) == one.text for one in known if one.declared.kind == "table"):
         for one in absent:
-            # One query tells that it is needed and missing at the same moment.
+            # Check both in one query, because another process may create or drop the object in between.
             is_lost = f"{statements.opening['object_missing']} AND ({one.declared.needed_if})"
             if one.declared.needed_if and (await database.read([is_lost.format_map(statements.names), one.name]))[0][0]:
                 missing.append(one)

@@ -63,8 +63,8 @@ def quote(name: str) -> str:
 def table_names(queue: str | None) -> dict[str, str]:
     """Return the real name of each table, index, view and trigger of a queue. None needs quotes.
 
-    The names begin with the version. No name of a queue begins with a digit, so processes of other versions find none
-    of their tables. Likewise, no named queue has the second underscore of a queue that was harel's.
+    The names begin with the version, so processes of other versions find none of their tables. A queue that was harel's
+    has a second underscore. These names cannot collide, because the name of a queue begins with a letter.
     """
     harel = harel_prefix(queue)
     prefix = f"rqfast_{SCHEMA_VERSION}_" + ("" if queue is None else f"{queue}_" if harel is None else f"_{harel}_")

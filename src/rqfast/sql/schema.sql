@@ -101,7 +101,7 @@ CREATE TABLE {state}(
     t REAL NOT NULL,  -- the queue's time
     turn INT NOT NULL,  -- the turn of the last claim
     fresh INT NOT NULL DEFAULT 1,  -- the turn that a new group gets
-    removing INT NOT NULL DEFAULT 0,  -- 1 within a transaction that deletes messages, which the history tells from acks
+    removing INT NOT NULL DEFAULT 0,  -- 1 while an operator deletes messages, so the history records no acks
     paused INT NOT NULL DEFAULT 0,  -- for the whole queue
     boot TEXT,  -- which boot of the machine boot_t belongs to
     boot_t REAL,  -- the queue's time at that boot

@@ -14,7 +14,7 @@ log: logging.Logger = logging.getLogger("rqfast")
 
 
 async def upgrade_file(writer: SqliteWriter, path: str, queue: str | None, others: Sequence[str | None]) -> None:
-    """Upgrade `queue` last, so that the next program continues after an interruption. This never awaits a loop."""
+    """Upgrade `queue` last, so that the next program continues after an interruption. This needs no event loop."""
 
     async def read(statement: Statement) -> Rows:
         return writer.read(*statement)

@@ -149,7 +149,7 @@ INSERT INTO {limit_counts}(prefix) VALUES(OLD.prefix)
 -- Each statement last_NAME runs in the last transaction, when all rows have moved.
 
 -- name: last_ended
--- Groups may wait for a limit whose removal was interrupted. If it was set again since, they are its line.
+-- Groups may wait for a limit whose removal was interrupted. If the limit was set again, they stay in its line.
 INSERT INTO {limits}(prefix,upto,ended)
 SELECT DISTINCT waits_for,'',1 FROM {groups} INDEXED BY {g_wait} WHERE waits_for IS NOT NULL AND paused=0
 ON CONFLICT(prefix) DO UPDATE SET again=ifnull(again,0)
@@ -158,5 +158,5 @@ ON CONFLICT(prefix) DO UPDATE SET again=ifnull(again,0)
 UPDATE {state} SET next_timer=t WHERE EXISTS(SELECT 1 FROM {ended_limits})
 
 -- name: last_kept_since
--- If the start of a history was not stored, its first row must tell.
+-- If the start of the history was not stored, use the time of its first row.
 UPDATE {state} SET kept_since=ifnull((SELECT min(done_at) FROM {history}),t) WHERE keep NOTNULL AND kept_since ISNULL
