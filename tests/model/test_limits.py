@@ -253,7 +253,7 @@ def run_histories() -> None:
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_model_finds_a_mutant(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     old, new = MUTANTS[name]
-    sources = [FILES.templates(source) for source in ("queue/", "operate/", "schema.sql")]
+    sources = [FILES.templates(source) for source in ("queue/", "operate/", "schema")]
     places = [(texts, statement) for texts in sources for statement in texts if old in texts[statement]]
     assert places, "the SQL has changed: this mutant is none"
     for texts, statement in places:

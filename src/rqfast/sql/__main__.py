@@ -23,7 +23,7 @@ PREFIX = "order-"
 def _rendered(statements: Statements) -> list[tuple[Block, str]]:
     return [
         (FILES.blocks(source)[name], for_prefix(numbered(text, len(PREFIX)), f'["{PREFIX}"]'))
-        for source in ("queue/", "operate/", "schema.sql", "opening.sql", "verify.sql", "backup.sql")
+        for source in ("queue/", "operate/", "schema", "opening.sql", "verify.sql", "backup.sql")
         for name, text in statements.render(source).items()
     ]
 

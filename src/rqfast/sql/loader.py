@@ -11,7 +11,7 @@ from ..texts.extras import missing_data
 
 # The .sql files in each folder. With this list, an installation that lacks one can say which.
 _FILE_NAMES = {
-    "": "backup common harel opening schema space user_table verify",
+    "": "backup common harel opening schema schema_views space user_table verify",
     "migrations/": "moving to_5",
     "operate/": (
         "blockers calls dead_letters find groups history imports limits pause paused_groups prune ready "
@@ -119,7 +119,7 @@ def _closing_brace(block: Block, text: str, start: int) -> int:
 class SqlFiles:
     """The blocks of .sql files, which are given as texts by their paths.
 
-    A `source` is the path of one file, or that of a folder with a slash at its end.
+    A `source` stands for the files whose paths begin with it.
 
     Attributes:
         operations: the statements of each operating call, in the order in which they run.

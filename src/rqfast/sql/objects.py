@@ -1,7 +1,7 @@
 """Lists the tables, indexes, views and triggers of a queue, as the .sql files declare them.
 
-Each `CREATE .. {name}` is an object. Every queue has those of schema.sql. The others are optional, and the
-call that needs one creates it. The top of schema.sql explains the headers.
+Each `CREATE .. {name}` is an object. Every queue has those of schema.sql and schema_views.sql. The others are
+optional, and the call that needs one creates it. The top of schema.sql explains the headers.
 """
 
 import re
@@ -41,11 +41,11 @@ OBJECTS = {
         name=match[2],
         kind=match[1].lower(),
         statement=block.name,
-        is_optional=source != "schema.sql",
+        is_optional=source != "schema",
         needed_if=FILES.expand(block, block.headers.get("needed if", "")),
         is_numbered="for each" in block.headers,
     )
-    for source in ("schema.sql", "operate/", "queue/")
+    for source in ("schema", "operate/", "queue/")
     for block in FILES.blocks(source).values()
     if (match := _CREATE.match(block.text))
 }

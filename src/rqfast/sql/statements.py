@@ -21,7 +21,7 @@ class Statements:
 
     queue = _source("queue/")
     operate = _source("operate/")
-    schema = _source("schema.sql")
+    schema = _source("schema")
     table = _source("user_table.sql")
     opening = _source("opening.sql")
     verify = _source("verify.sql")

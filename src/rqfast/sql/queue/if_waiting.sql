@@ -1,5 +1,5 @@
 -- Publishing with if_waiting. What a row does depends on the rows before it. So they go into the view `offered`, whose
--- trigger (schema.sql) runs find_waiting, end_expired_leases and store_or_merge for one row after the other.
+-- trigger runs find_waiting, end_expired_leases and store_or_merge for one row after the other.
 
 -- name: publish_waiting
 -- parameters: rows, lane

@@ -1,4 +1,4 @@
--- One statement for each lone claim, ack, nack or extend on rqlite. Their procedures (schema.sql) handle only the usual
+-- One statement for each lone claim, ack, nack or extend on rqlite. Their procedures handle only the usual
 -- case, so there is less to compile. In any other case the statement fails whole. The client then sends a fuller form
 -- with the same number. Both forms leave the same rows.
 --

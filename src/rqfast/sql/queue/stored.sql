@@ -1,5 +1,5 @@
 -- Single calls on rqlite. It parses, compiles and logs every statement of every request, which costs a single call
--- more than its rows do. So the short statements of single.sql are stored there, as procedures (schema.sql). They leave
+-- more than its rows do. So the short statements of single.sql are stored there, as procedures. They leave
 -- the same rows as the general statements, so the results of a lost reply are read in the same way.
 --
 -- These acks and claims handle every case, such as limits and chosen groups. lone.sql is cheaper for the usual one.
