@@ -98,8 +98,9 @@ class Entry:
 
     def stored(self) -> list[tuple[str, int, bool]]:
         """Return each message in the order of publishing: its group, its number, and whether it is claimed."""
-        columns = "group_id, event->>'number', locked_by IS NOT NULL"
-        found = self._target.query(f'SELECT {columns} FROM "{table_names(self._queue)["messages"]}" ORDER BY seq')
+        table, token = ("messages", "locked_by") if isinstance(self.side, PurePython) else ("queued", "token")
+        columns = f"group_id, event->>'number', {token} IS NOT NULL"
+        found = self._target.query(f'SELECT {columns} FROM "{table_names(self._queue)[table]}" ORDER BY seq')
         return [(group, number, bool(is_claimed)) for group, number, is_claimed in found]
 
     def _scaled(self, messages: int, tasks: int) -> int:

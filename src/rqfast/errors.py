@@ -35,7 +35,7 @@ class RqfastError(Exception):
 class LeaseLost(RqfastError):
     """A settlement was refused because the lease has ended. Nothing was changed for its message.
 
-    Another worker has claimed the message in the meantime, an operator released it, or it was already settled.
+    Its group or its row was claimed again, an operator released it, or the message was already settled.
 
     Attributes:
         seq: id of the message (int), or of the row in a user table (int or str).
@@ -46,8 +46,8 @@ class LeaseLost(RqfastError):
     def __init__(self, seq: int | str, group_id: str, doing: str = "settle", table: str | None = None) -> None:
         what = f"message {seq}" if table is None else f"row {seq!r} of table {table},"
         super().__init__(
-            f"cannot {doing} {what} of group {group_id!r}: the lease was lost, because another worker claimed the "
-            "message, an operator released it, or it was already settled; nothing was changed for it, so discard "
+            f"cannot {doing} {what} of group {group_id!r}: the lease was lost, because its group was claimed "
+            "again, an operator released it, or it was already settled; nothing was changed for it, so discard "
             "this result"
         )
         self.seq = seq

@@ -115,7 +115,7 @@ def test_messages_that_are_not_json(place: Place) -> None:
 
 def outlast_a_lease(place: Place, clock: Clock) -> None:
     """Let a lease of two seconds pass in steps, and wait for its extension after each."""
-    extended = f"SELECT 1 FROM {place.table('messages')} WHERE lock_expiry>?"
+    extended = f"SELECT 1 FROM {place.table('groups')} WHERE lease_end>?"
     for _ in range(2):
         clock.advance(1.5)
         wait_until("an extension", lambda: place.sql(extended, clock() + 1))

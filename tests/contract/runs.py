@@ -44,7 +44,7 @@ def left(view: View) -> list[tuple[Any, int]]:
 
 
 def rows(q: Queue) -> list[Row]:
-    """Return all message columns that a settlement can change. Followers have the lease of their run."""
-    lease = "attempts+(f.seq NOTNULL), iif(is_held,token,locked_by), iif(is_held,until,lock_expiry)"
-    tables = f"{q.table('messages')} m LEFT JOIN {q.table('following')} f ON f.seq=m.seq"
-    return q.sql(f"SELECT m.seq, event, {lease}, due FROM {tables} ORDER BY m.seq")
+    """Return all that a settlement can change of each message."""
+    return q.sql(
+        f"SELECT seq, event, attempts, token, lease_end, parked_until, due FROM {q.table('queued')} ORDER BY seq"
+    )

@@ -208,7 +208,7 @@ def test_nothing_is_leased_that_no_caller_asked_for(q: Queue) -> None:
     view.publish_many([(f"g{n}", n) for n in range(20)])
     together(q, [lambda t: t.claim("w", 600)] * 3 + [lambda t: t.claim_many("w", 600, 2)])
     in_threads([lambda: view.claim("w", 600)] * 4)
-    held = f"SELECT count(*) FROM {q.table('messages')} WHERE locked_by IS NOT NULL"
+    held = f"SELECT count(*) FROM {q.table('queued')} WHERE token IS NOT NULL"
     assert q.sql(held) == [(9,)]
     assert len(view.claim_many("w", 600, 100)) == 11
 

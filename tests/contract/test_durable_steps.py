@@ -123,7 +123,7 @@ def test_a_queue_without_steps_has_no_trigger(embedded_q: Queue) -> None:
     view.publish("a", 1)
     triggers = (
         "SELECT count(*) FROM sqlite_master WHERE type='trigger' AND sql NOT LIKE '%INSTEAD OF%' "
-        "AND name NOT LIKE '%followers_lease'"
+        "AND name NOT GLOB '*_message_*ed' AND name NOT GLOB '*_interrupted'"
     )
     assert embedded_q.sql(triggers) == [(0,)]
     view.save_step(claimed(view), "charge", 1)

@@ -43,8 +43,8 @@ def take(view: View, visibility: float = 30.0) -> Lease:
 
 def rows(q: Queue) -> list[Row]:
     """Return all message columns that a settlement can change."""
-    columns = "seq, group_id, event, locked_by, lock_expiry"
-    return q.sql(f"SELECT {columns} FROM {q.table('messages')} ORDER BY seq")
+    columns = "seq, group_id, event, token, lease_end, parked_until, attempts, due"
+    return q.sql(f"SELECT {columns} FROM {q.table('queued')} ORDER BY seq")
 
 
 @each_settlement
@@ -257,26 +257,29 @@ def test_extend_is_refused_while_another_message_of_the_group_is_in_work(q: Queu
     assert take(view).event == "lapsed"
 
 
-@pytest.mark.parametrize("how", SPENDING)
-def test_other_settlements_of_a_lapsed_lease_pass_beside_another_in_work(q: Queue, clock: Clock, how: str) -> None:
+@each_settlement
+def test_an_ended_lease_is_lost_once_its_group_is_claimed_again(q: Queue, clock: Clock, how: str) -> None:
     view, other, lapsed, holder = group_gone_on(q, clock)
-    SETTLE[how](view, lapsed)
-    assert view.claim("w") is None, "the group is in work still"
-    other.ack(holder)
-    clock.advance(60)
-    following = view.claim("w")
-    if how in ("ack", "dead letter"):
-        assert following is None
-    else:
-        assert following is not None and following.event == "lapsed"
+    for _ in ("while the other message runs", "after it"):
+        before = rows(q)
+        with pytest.raises(LeaseLost):
+            SETTLE[how](view, lapsed)
+        assert rows(q) == before
+        other.ack_many([holder])
+    again = take(view)
+    assert (again.event, again.attempts) == ("lapsed", 2)
 
 
-def test_extend_is_accepted_once_the_other_message_is_done(q: Queue, clock: Clock) -> None:
-    view, other, lapsed, holder = group_gone_on(q, clock)
-    other.ack(holder)
+def test_an_ended_lease_is_valid_while_an_earlier_message_only_waits(q: Queue, clock: Clock) -> None:
+    view = q.open(clock=clock)
+    view.publish("g", "lapsed")
+    lapsed = take(view, 10)
+    clock.advance(11)
+    view.publish("g", "urgent", rank=-1)
     view.extend(lapsed, 100)
     assert view.claim("w") is None
     view.ack(lapsed)
+    assert take(view).event == "urgent"
 
 
 def test_extend_is_obeyed_beside_the_settlements_of_its_batch(q: Queue, clock: Clock) -> None:

@@ -56,7 +56,7 @@ def test_a_claim_returns_every_field(q, clock, claim):
     check_leases(claim(view), expected, clock)
 
 
-def test_a_run_returns_every_field_of_its_followers(q, clock):
+def test_a_run_returns_every_field_of_its_later_messages(q, clock):
     view = q.open(clock=clock)
     expected = publish_all(view, clock, ["a"] * 3)
     check_leases(view.claim_run(limit=3), expected, clock)

@@ -181,16 +181,17 @@ def test_compacting_succeeds_and_the_space_returns_after_the_read(path: Path, is
 
 @pytest.mark.slow
 @pytest.mark.parametrize("late", [0, 100])
-def test_a_queue_recovers_after_a_claim_has_filled_the_volume_during_a_read(tmp_path: Path, late: int) -> None:
+def test_a_queue_recovers_after_dead_letters_have_filled_the_volume_during_a_read(tmp_path: Path, late: int) -> None:
     with small_disk(tmp_path / "disk", "40m") as disk:
         path = disk / "queue.db"
         create(path, 2100)
         with rqfast.connect(path) as queue:
             with reading(path):
                 fill(queue, late, "late")
+                leases = queue.claim_many(limit=5000)
                 with pytest.raises(rqfast.StatementError, match="disk is full"):
-                    queue.claim_many(limit=5000)
-            done, leases = 0, queue.claim_many(limit=5000)
+                    queue.dead_letter_many(leases, "why")
+            done = 0
             while leases:
                 done += len(leases)
                 leases = queue.claim_many(limit=5000, ack=leases)

@@ -14,6 +14,7 @@ import pytest
 
 import rqfast
 from rqfast import Column, PublishIncomplete, StatementError, Unavailable
+from rqfast.testing import Clock
 from tests.support.command import call
 from tests.support.hub import HubInThread
 from tests.support.processes import ChildProcess, join_all
@@ -296,3 +297,17 @@ def test_several_processes_fill_and_empty_a_larger_volume(tmp_path: Path) -> Non
         with rqfast.connect(path) as queue:
             assert queue.stats().messages == 0
             queue.publish("g", EVENT)
+
+
+def test_a_long_run_that_is_never_settled_does_not_block_a_full_volume(path: Path) -> None:
+    clock = Clock()
+    with rqfast.connect(path, clock=clock, **SHORT) as queue:
+        with pytest.raises(PublishIncomplete) as caught:
+            queue.publish_many(("g", 1) for _ in count())
+        assert queue.claim_run("w", 10, 100_000)
+        clock.advance(20)
+        done = 0
+        while run := queue.claim_run("w", 10, 100_000):
+            assert not queue.ack_many(run)
+            done += len(run)
+        assert done == caught.value.index

@@ -47,7 +47,7 @@ def test_a_thread_is_interrupted_while_others_work(sq: Queue, within: float) -> 
     report = report_of(q, within)
     assert report.errors == []
     assert report.interrupts > 10
-    left = q.sql(f"SELECT group_id, event, seq, locked_by FROM {q.table('messages')} ORDER BY seq")
+    left = q.sql(f"SELECT group_id, event, seq, token FROM {q.table('queued')} ORDER BY seq")
     # Only the interrupted thread may have leases left.
     holders = {token.partition(":")[0] for *_, token in left if token}
     assert all("main" in holder for holder in holders)

@@ -65,7 +65,7 @@ def test_the_numbers_agree_with_the_states_of_all_groups(q, clock, seed):
     for start in range(0, GROUPS, 250):
         view.publish_many([(name, 0) for name in names[start : start + 250]])
         clock.advance(1)
-    messages = q.table("messages")
+    messages = q.table("places")
     heads = f"SELECT group_id,(SELECT due FROM {messages} WHERE group_id=g.group_id ORDER BY rank,due,seq LIMIT 1)"
     for _ in range(12):
         stir(view, clock, dice, names)
@@ -92,6 +92,15 @@ def test_messages_that_were_deleted_by_hand_are_not_ready(q):
     view.publish_many((f"g{n}", n) for n in range(GROUPS))
     q.execute(f"DELETE FROM {q.table('messages')} WHERE seq>5")
     assert view.stats().ready == 5
+
+
+def test_a_group_continues_after_its_head_was_deleted_by_hand(q, clock):
+    view = q.open(clock=clock)
+    view.publish_many([("g", "deleted"), ("g", "next")])
+    q.execute(f"DELETE FROM {q.table('messages')} WHERE seq=1")
+    assert view.claim("w", 30) is None
+    clock.advance(31)
+    assert view.claim("w", wait=10).event == "next"
 
 
 def test_pages_by_name_have_each_group_once(q):

@@ -318,7 +318,7 @@ def test_a_lease_that_arrives_half_used_is_extended_first(q: Queue) -> None:
 
     def now() -> float:
         """Let 20 seconds pass between the commit of the claim and its result."""
-        if is_slow and q.sql(f"SELECT 1 FROM {q.table('messages')} WHERE attempts"):
+        if is_slow and q.sql(f"SELECT 1 FROM {q.table('queued')} WHERE attempts"):
             is_slow.clear()
             clock.advance(20)
         return clock()

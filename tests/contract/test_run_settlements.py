@@ -133,7 +133,7 @@ def test_extend_of_all_is_one_commit(q: Queue) -> None:
     assert view.extend_many(run, 300) == run[:1]
     assert q.entries() - before <= 2
     assert {lease.remaining() > 200 for lease in run[1:]} == {True}
-    assert q.sql(f"SELECT count(DISTINCT lock_expiry) FROM {q.table('messages')} WHERE locked_by IS NOT NULL") == [(1,)]
+    assert q.sql(f"SELECT count(DISTINCT lease_end) FROM {q.table('queued')} WHERE token IS NOT NULL") == [(1,)]
 
 
 # -- lapsed, and lost --------------------------------------------------------------------------------------

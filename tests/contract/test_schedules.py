@@ -260,7 +260,8 @@ def test_wrong_schedules_are_refused(q: Queue) -> None:
 def expire(q: Queue, at: float, *seqs: int) -> None:
     """Set when messages expire, as a publish does."""
     for seq in seqs:
-        q.execute(f"UPDATE {q.table('messages')} SET expires=? WHERE seq=?", at, seq)
+        row = f"SELECT seq,group_id,? FROM {q.table('messages')} WHERE seq=?"
+        q.execute(f"INSERT INTO {q.table('notes')}(seq,group_id,expires) {row}", at, seq)
     q.execute(f"UPDATE {q.table('state')} SET next_timer=min(ifnull(next_timer,9e15),?)", at)
 
 

@@ -76,7 +76,7 @@ def test_a_table_that_is_missing_is_a_schema_error(q: Queue, table: str) -> None
     assert "backup" in str(caught.value)
 
 
-@pytest.mark.parametrize("index", ["m_head", "m_lock", "g_ready", "g_due"])
+@pytest.mark.parametrize("index", ["p_key", "g_running", "g_ready", "g_due"])
 def test_an_index_that_is_missing_is_a_schema_error(q: Queue, index: str) -> None:
     q.open().close()
     q.execute(f"DROP INDEX {q.table(index)}")
@@ -85,7 +85,7 @@ def test_an_index_that_is_missing_is_a_schema_error(q: Queue, index: str) -> Non
         q.open()
 
 
-@pytest.mark.parametrize("view", ["any", "high", "served"])
+@pytest.mark.parametrize("view", ["any", "high", "claimed"])
 def test_a_view_that_is_missing_is_a_schema_error(q: Queue, view: str) -> None:
     q.open().close()
     q.execute(f"DROP VIEW {q.table(view)}")
@@ -100,11 +100,11 @@ def test_a_table_that_goes_while_the_queue_is_open_never_passes_for_success(q: Q
     lease = view.claim("w", 600)
     assert lease is not None
     q.execute(f"DROP TABLE {q.table(table)}")
-    # In a file, a plain publish or ack needs no lane.
+    # In a file, a plain publish, ack or nack needs no lane.
     with pytest.raises(SchemaError):
         view.publish("g", 2, rank=1)
     with pytest.raises(SchemaError, match="dropped or changed" if q.url.startswith("http") else "no such table"):
-        view.nack(lease)
+        view.dead_letter(lease, "why")
 
 
 def test_a_version_that_is_not_known_is_a_schema_error(q: Queue) -> None:

@@ -91,7 +91,7 @@ def at_each_step(q: Queue, trial: Callable[[Any, Stepper, int], Awaitable[bool]]
         raise AssertionError(f"not at its end after {MOST_STEPS} steps")
 
     stepper.run(script)
-    assert q.sql(f"SELECT count(*) FROM {q.table('messages')} WHERE locked_by IS NOT NULL") == [(0,)]
+    assert q.sql(f"SELECT count(*) FROM {q.table('queued')} WHERE token IS NOT NULL") == [(0,)]
 
 
 async def check_it_works(transport: Any, step: int) -> None:

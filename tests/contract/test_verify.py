@@ -115,6 +115,16 @@ DERIVED = {
     "group_waits": ("UPDATE {groups} SET ready_at=7e15, waits_for='g' WHERE group_id='g09'", "g09"),
     "group_priority": ("UPDATE {groups} SET priority=-1 WHERE group_id='g04'", "g04"),
     "group_turn": ("UPDATE {groups} SET turn=5000 WHERE group_id='g03'", "g03"),
+    "group_head": ("UPDATE {groups} SET head=33 WHERE group_id='g12'", "g12"),
+    "group_head with a wrong time": ("UPDATE {groups} SET head_due=4e9 WHERE group_id='g12'", "g12"),
+    "group_lease without an end": ("UPDATE {groups} SET token='~a:1',leased=head WHERE group_id='g12'", "g12"),
+    "group_lease of another group": (
+        "UPDATE {groups} SET token='~a:1',lease_end=4e9,leased=14 WHERE group_id='g12'",
+        "g12",
+    ),
+    "place_missing": ("DELETE FROM {places} WHERE seq=33", "33"),
+    "place_stray": ("INSERT INTO {places} VALUES('g12',5,0,999,NULL)", "999"),
+    "notes_left": ("INSERT INTO {notes}(seq,group_id) VALUES(999,'g12')", "999"),
     "state_removing": ("UPDATE {state} SET removing=1", "state"),
     "state_timer": (
         "INSERT INTO {schedules}(name,next_at,group_id,event,rule) "
@@ -129,9 +139,7 @@ DERIVED = {
 
 def real(q: Queue, text: str) -> str:
     """Insert the real table names: {groups} as an identifier, {messages!r} as a string."""
-    names = {
-        name: q.table(name) for name in ("groups", "messages", "state", "lane", "dead", "dedup", "schedules", "steps")
-    }
+    names = {name: q.table(name) for name in TABLES}
     return text.replace("{messages!r}", "'" + names["messages"] + "'").format(**names)
 
 
@@ -149,6 +157,7 @@ def test_what_is_derived_is_mended(q: Queue, clock: Clock, damage: str) -> None:
     assert found.queue == q.queue and (
         subject in found.text or found.check in ("state_removing", "state_timer", "sequence")
     )
+    assert "~a" not in found.text, "tokens are not told"
     repaired = look(q, repair=True)
     sound(repaired)
     assert len(repaired.repaired) == 1
@@ -179,13 +188,8 @@ OTHER = {
     "state_row": ["DELETE FROM {state}"],
     "state_value": ["UPDATE {state} SET turn='many'"],
     "group_priority": ["UPDATE {groups} SET priority=7 WHERE group_id='g04'"],
-    "group_leases": [
-        "UPDATE {messages} SET locked_by='~a:1',lock_expiry=4e9 WHERE seq=13",
-        "UPDATE {messages} SET locked_by='~b:1',lock_expiry=4e9 WHERE seq=33",
-    ],
-    "group_leases under one token": ["UPDATE {messages} SET locked_by='~a:1',lock_expiry=4e9 WHERE group_id='g12'"],
-    "message_lock": ["UPDATE {messages} SET locked_by='~a:1' WHERE seq=14"],
-    "message_value": ["UPDATE {messages} SET attempts=-1 WHERE seq=15"],
+    "message_lock": ["UPDATE {notes} SET parked_until='never' WHERE parked_until NOTNULL"],
+    "message_value": ["UPDATE {notes} SET attempts=-1"],
     "dead_again": [
         "INSERT INTO {messages}(seq,group_id,event,due) SELECT seq,group_id,event,due FROM {dead} ORDER BY seq LIMIT 1"
     ],
@@ -206,7 +210,7 @@ def test_what_is_not_derived_is_named(q: Queue, clock: Clock, damage: str) -> No
         assert report.status == DISAGREE
         names = {found.check for found in report.findings if not found.mendable}
         assert names == {damage.split()[0]}
-        assert not any("~a" in found.text for found in report.findings), "tokens are not told"
+        assert not any("~" in found.text for found in report.findings), "tokens are not told"
 
 
 @pytest.mark.slow
@@ -218,7 +222,7 @@ def test_an_index_or_view_that_is_missing_is_made_anew(q: Queue, clock: Clock, n
     report = look(q)
     assert report.status == DISAGREE
     assert (report.findings[0].check, report.findings[0].subject) == ("objects", q.table(name))
-    if name in ("m_head", "m_lock"):
+    if name in ("n_parked", "n_expires"):
         assert any(q.table(name) in untold for untold in report.untold)
     sound(look(q, repair=True))
     drain(view, clock)
@@ -227,8 +231,8 @@ def test_an_index_or_view_that_is_missing_is_made_anew(q: Queue, clock: Clock, n
 
 def test_an_index_that_is_another_is_made_anew(q: Queue, clock: Clock) -> None:
     view = fill(q, clock)
-    q.execute(f"DROP INDEX {q.table('m_head')}")
-    q.execute(real(q, "CREATE INDEX " + q.table("m_head") + " ON {messages}(group_id,due,rank)"))
+    q.execute(f"DROP INDEX {q.table('p_key')}")
+    q.execute(real(q, "CREATE INDEX " + q.table("p_key") + " ON {places}(group_id,key)"))
     [found] = look(q).findings
     assert found.text.endswith("was changed")
     sound(look(q, repair=True))
@@ -247,10 +251,9 @@ def test_a_table_that_is_missing_is_named(q: Queue, clock: Clock, table: str) ->
 
 def test_a_table_that_lacks_a_column_is_named(q: Queue, clock: Clock) -> None:
     fill(q, clock)
-    # SQLite keeps a column as long as a trigger or a view uses it. The triggers of a view go with it.
-    uses = "SELECT name FROM sqlite_master WHERE type<>'table' AND instr(sql,'headers') AND instr(sql,?1)"
-    find = f"SELECT type,name,sql FROM sqlite_master WHERE name IN ({uses}) OR tbl_name IN ({uses}) ORDER BY type"
-    objects = q.sql(find, q.table("messages"))
+    # SQLite keeps a column as long as a trigger or a view uses it, also through another view.
+    find = "SELECT type,name,sql FROM sqlite_master WHERE type IN ('trigger','view') AND instr(name,?)=1 ORDER BY type"
+    objects = q.sql(find, q.table("messages").removesuffix("messages"))
     for kind, name, _ in objects:
         q.execute(f'DROP {kind} "{name}"')
     q.execute(real(q, "ALTER TABLE {messages} DROP COLUMN headers"))

@@ -28,14 +28,8 @@ class Call:
 
 
 def rows(q: QueueUnderTest, columns: str = "seq") -> list[tuple[Any, ...]]:
-    """All messages of the queue, by seq. The followers of a run have its lease."""
-    lease = "attempts+(f.seq NOTNULL) attempts, iif(is_held,token,locked_by) locked_by"
-    messages = (
-        f"SELECT m.seq, m.group_id, event, rank, due, headers, error, {lease}, "
-        "iif(is_held,until,lock_expiry) lock_expiry "
-        f"FROM {q.table('messages')} m LEFT JOIN {q.table('following')} f ON f.seq=m.seq"
-    )
-    return q.sql(f"SELECT {columns} FROM ({messages}) ORDER BY seq")
+    """All messages of the queue, by seq."""
+    return q.sql(f"SELECT {columns} FROM {q.table('queued')} ORDER BY seq")
 
 
 def empty(q: QueueUnderTest) -> None:
@@ -141,14 +135,14 @@ def _check_publish_many(q: QueueUnderTest, view: View, state: None, seqs: Any) -
 
 def _check_claim(q: QueueUnderTest, view: View, seq: int, lease: Lease) -> None:
     assert (lease.seq, lease.event, lease.attempts) == (seq, "a", 1)
-    assert rows(q, "seq, locked_by, attempts") == [(seq, lease.token, 1)]
+    assert rows(q, "seq, token, attempts") == [(seq, lease.token, 1)]
     assert view.claim("w") is None
     view.ack(lease)
 
 
 def _check_high_claim(q: QueueUnderTest, view: View, seqs: list[int], lease: Lease) -> None:
     assert (lease.seq, lease.event, lease.attempts) == (seqs[1], 2, 1)
-    assert rows(q, "seq, locked_by") == [(seqs[0], None), (seqs[1], lease.token)]
+    assert rows(q, "seq, token") == [(seqs[0], None), (seqs[1], lease.token)]
 
 
 def _prepare_three_groups(view: View) -> list[int]:
@@ -158,7 +152,7 @@ def _prepare_three_groups(view: View) -> list[int]:
 def _check_claim_many(q: QueueUnderTest, view: View, seqs: list[int], leases: list[Lease]) -> None:
     assert {lease.seq: (lease.event, lease.attempts) for lease in leases} == {seq: (n, 1) for n, seq in enumerate(seqs)}
     owners = sorted((lease.seq, lease.token, 1) for lease in leases)
-    assert rows(q, "seq, locked_by, attempts") == owners
+    assert rows(q, "seq, token, attempts") == owners
     assert view.ack_many(leases) == []
 
 
@@ -170,14 +164,14 @@ def _check_ack(q: QueueUnderTest, view: View, lease: Lease, answer: None) -> Non
 
 def _check_ack_and_claim(q: QueueUnderTest, view: View, first: Lease, second: Lease) -> None:
     assert (second.event, second.attempts) == ("b", 1)
-    assert rows(q, "seq, locked_by") == [(second.seq, second.token)]
+    assert rows(q, "seq, token") == [(second.seq, second.token)]
     view.ack(second)
 
 
 def _check_nack(q: QueueUnderTest, view: View, lease: Lease, answer: None) -> None:
     again = take(view)
     assert (again.seq, again.attempts) == (lease.seq, 2)
-    assert rows(q, "seq, locked_by, attempts") == [(again.seq, again.token, 2)]
+    assert rows(q, "seq, token, attempts") == [(again.seq, again.token, 2)]
 
 
 def _check_held_back(q: QueueUnderTest, view: View, lease: Lease, answer: None) -> None:
@@ -190,8 +184,8 @@ def _check_held_back(q: QueueUnderTest, view: View, lease: Lease, answer: None) 
 def _check_extend(q: QueueUnderTest, view: View, lease: Lease, until: float) -> None:
     assert lease.expires_at == pytest.approx(until, abs=0.01)
     assert 100 < lease.remaining() <= 120.5
-    assert rows(q, "seq, locked_by, attempts") == [(lease.seq, lease.token, 1)]
-    assert rows(q, "lock_expiry")[0][0] == pytest.approx(until, abs=0.01)
+    assert rows(q, "seq, token, attempts") == [(lease.seq, lease.token, 1)]
+    assert rows(q, "lease_end")[0][0] == pytest.approx(until, abs=0.01)
     view.ack(lease)
 
 
@@ -203,7 +197,7 @@ def _check_step(q: QueueUnderTest, view: View, lease: Lease, answer: None) -> No
 
 def _check_refused(q: QueueUnderTest, view: View, stranger: Lease, answer: object) -> None:
     assert isinstance(answer, rqfast.LeaseLost)
-    [(seq, owner, attempts)] = rows(q, "seq, locked_by, attempts")
+    [(seq, owner, attempts)] = rows(q, "seq, token, attempts")
     assert (seq, attempts) == (stranger.seq, 1)
     assert owner is not None
 
@@ -359,14 +353,14 @@ def _check_run(q: QueueUnderTest, view: View, seqs: list[int], run: list[Lease])
         (seq, n, 1) for n, seq in enumerate(seqs[:3])
     ]
     [token] = {lease.token for lease in run}
-    assert rows(q, "seq, locked_by, attempts") == [*((seq, token, 1) for seq in seqs[:3]), (seqs[3], None, 0)]
+    assert rows(q, "seq, token, attempts") == [*((seq, token, 1) for seq in seqs[:3]), (seqs[3], None, 0)]
     assert view.claim("w") is None
     assert view.ack_many(run) == []
 
 
 def _check_run_acked(q: QueueUnderTest, view: View, run: list[Lease], lost: list[Lease]) -> None:
     assert lost == []
-    assert rows(q, "event, locked_by") == [("3", None)]
+    assert rows(q, "event, token") == [("3", None)]
     assert view.ack_many(run) == run
 
 
@@ -377,12 +371,12 @@ def _check_run_acked_with(q: QueueUnderTest, view: View, state: tuple[list[Lease
 
 def _check_next_run(q: QueueUnderTest, view: View, run: list[Lease], then: list[Lease]) -> None:
     assert [(lease.event, lease.attempts) for lease in then] == [(3, 1)]
-    assert rows(q, "seq, locked_by") == [(then[0].seq, then[0].token)]
+    assert rows(q, "seq, token") == [(then[0].seq, then[0].token)]
     assert view.ack_many(then) == []
 
 
 def _check_run_put_back(q: QueueUnderTest, view: View, run: list[Lease], answer: None) -> None:
-    assert rows(q, "event, attempts, locked_by") == [
+    assert rows(q, "event, attempts, token") == [
         ("0", 1, run[0].token),
         ("1", 1, None),
         ("2", 0, None),
@@ -396,13 +390,13 @@ def _check_run_extended(q: QueueUnderTest, view: View, run: list[Lease], until: 
     for lease in run:
         assert lease.expires_at == pytest.approx(until, abs=0.01)
         assert 100 < lease.remaining() <= 120.5
-    assert len({ends for ends, token in rows(q, "lock_expiry, locked_by") if token is not None}) == 1
+    assert len({ends for ends, token in rows(q, "lease_end, token") if token is not None}) == 1
     assert view.ack_many(run) == []
 
 
 def _check_out_of_order(q: QueueUnderTest, view: View, run: list[Lease], answer: object) -> None:
     assert isinstance(answer, rqfast.OutOfOrder)
-    assert rows(q, "locked_by, attempts") == [(run[0].token, 1)] * 3 + [(None, 0)]
+    assert rows(q, "token, attempts") == [(run[0].token, 1)] * 3 + [(None, 0)]
     assert view.ack_many(run) == []
 
 

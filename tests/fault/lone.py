@@ -48,7 +48,7 @@ RETURNED = {"claim": [('"a"', 0, False)], "ack and claim": [('"b"', 0, False)]}
 
 def state_of(q: QueueUnderTest, others: list[int] | None = None) -> list[tuple[Any, ...]]:
     """Return the messages of the call under test. Check that the other ones have these seqs."""
-    stored = rows(q, "seq, group_id, event, attempts, locked_by NOTNULL")
+    stored = rows(q, "seq, group_id, event, attempts, token NOTNULL")
     assert others is None or [seq for seq, group, *_ in stored if group != GROUP] == others
     return [row[2:] for row in stored if row[1] == GROUP]
 

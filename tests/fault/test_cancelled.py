@@ -22,7 +22,7 @@ def aq(three_nodes_q: FaultyQueue) -> FaultyQueue:
 
 
 def is_claim(exchange: Exchange) -> bool:
-    return is_write(exchange) and any(word in exchange.body for word in (b"attempts", b"_leasing", b"_granted"))
+    return is_write(exchange) and any(word in exchange.body for word in (b"_delivering", b"_leasing", b"_lone_head"))
 
 
 async def opened(q: FaultyQueue, **options: Any) -> Any:
@@ -220,7 +220,7 @@ def test_close_gives_back_what_no_caller_received(aq: FaultyQueue) -> None:
         return seq
 
     seq = run_async(script(), "close with a claim in flight")
-    assert rows(aq, "seq, locked_by, attempts") == [(seq, None, 0)]
+    assert rows(aq, "seq, token, attempts") == [(seq, None, 0)]
 
 
 def test_a_cancelled_publish_is_in_once_or_not_at_all(aq: FaultyQueue) -> None:

@@ -225,7 +225,7 @@ def test_a_reply_that_was_swallowed_is_asked_for_again(one: FaultyQueue, pool: T
     claimed = answers["claim"]
     assert (claimed.group_id, claimed.attempts) == ("claimed", 1)
     held = [(claimed.seq, '"old"', claimed.token, 1), (answers["publish"], '"new"', None, 0)]
-    assert rows(one, "seq, event, locked_by, attempts") == held
+    assert rows(one, "seq, event, token, attempts") == held
     with within(5):
         publisher.publish("published", "newer")
         claimer.ack(claimed)

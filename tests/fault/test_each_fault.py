@@ -99,7 +99,7 @@ def settle_again(
         how(view, lease)
     if rows(q):
         again = view.claim("w", 60)
-        assert (again is None) == (rows(q, "locked_by")[0][0] == lease.token)
+        assert (again is None) == (rows(q, "token")[0][0] == lease.token)
         view.ack(again or lease)
     assert rows(q) == []
     assert seq == lease.seq

@@ -35,7 +35,7 @@ from tests.support.views import QueueUnderTest, View
 pytestmark = [pytest.mark.slow, needs_short_way]
 
 MakeRule = Callable[[Proxy, Match], Rule]
-COLUMNS = "seq, event, locked_by, lock_expiry, attempts, due"
+COLUMNS = "seq, event, token, lease_end, parked_until, attempts, due"
 OK = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n"
 CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
 CLOSE = b""

@@ -38,7 +38,7 @@ def test_each_call_is_one_statement_and_none_polls(any_q):
     sent = [one for one in list(proxy.exchanges)[before:] if is_write(one) or b"ready_at" in one.body]
     # A node that stalls gets the same request again.
     assert [len(json.loads(body)) for body in {one.body for one in sent}] == [1] * 8
-    assert rows(any_q, "event, attempts, locked_by") == [("2", 1, "__parked__")]
+    assert rows(any_q, "event, attempts, token, parked_until NOTNULL") == [("2", 1, None, 1)]
 
 
 def test_a_claim_writes_nothing_after_a_publish_that_has_left_no_work(any_q):
@@ -64,7 +64,7 @@ def test_a_lost_reply_of_either_form(any_q, lost):
     make_unusual(any_q)
     rule = any_q.proxy.cut_after(lost)
     lease = take(view)
-    assert rule.hits and rows(any_q, "locked_by, attempts") == [(lease.token, 1), (None, 0)]
+    assert rule.hits and rows(any_q, "token, attempts") == [(lease.token, 1), (None, 0)]
 
 
 @pytest.mark.parametrize("is_first", [True, False])
@@ -83,7 +83,7 @@ def test_a_double_of_a_refused_statement_takes_effect_once(any_q, is_first):
         lease = claim.result()
     if not is_first:
         assert b"NOT NULL" in double.deliver()[0].reply
-    assert rows(any_q, "locked_by, attempts") == [(lease.token, 1), (None, 0)]
+    assert rows(any_q, "token, attempts") == [(lease.token, 1), (None, 0)]
 
 
 @pytest.mark.steady_clock

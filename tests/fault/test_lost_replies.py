@@ -83,11 +83,11 @@ def test_a_late_first_copy_is_refused(q: FaultyQueue, call: Call) -> None:
     state = call.prepare(view)
     rule = q.proxy.hold_request()
     answer = call.make(view, state)
-    before = rows(q, "seq, event, locked_by, lock_expiry, attempts, due")
+    before = rows(q, "seq, event, token, lease_end, parked_until, attempts, due")
     [late] = rule.deliver()
     assert late.status == 200
     assert b'"error"' in late.reply
-    assert rows(q, "seq, event, locked_by, lock_expiry, attempts, due") == before
+    assert rows(q, "seq, event, token, lease_end, parked_until, attempts, due") == before
     call.check(q, view, state, answer)
 
 
@@ -248,7 +248,7 @@ def test_unavailable_where_no_node_listens_and_usable_afterwards(q: FaultyQueue,
     view = q.open(timeout=1.0)
     # Use a long timeout: three busy nodes may need a second to commit.
     state = call.prepare(q.open(timeout=30))
-    before = rows(q, "seq, event, locked_by, lock_expiry, attempts, due")
+    before = rows(q, "seq, event, token, lease_end, parked_until, attempts, due")
     q.proxied.down()
 
     def fails() -> None:
@@ -265,7 +265,7 @@ def test_unavailable_where_no_node_listens_and_usable_afterwards(q: FaultyQueue,
     with within(3):
         fails()
     q.proxied.up()
-    assert rows(q, "seq, event, locked_by, lock_expiry, attempts, due") == before
+    assert rows(q, "seq, event, token, lease_end, parked_until, attempts, due") == before
     call.check(q, view, state, call.make(view, state))
 
 

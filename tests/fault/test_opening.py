@@ -112,6 +112,11 @@ def test_a_table_dropped_under_a_running_client(
     lease = take(view)
     q.execute(f"DROP TABLE {q.table(table)}")
     before = contents(q)
+    if table == "messages" and use in (USES["nack"], USES["extend"]):
+        # These calls neither read nor write the message.
+        use(view, lease)
+        assert contents(q)["groups"] != before["groups"]
+        return
     error = raises_at_once(rqfast.SchemaError, lambda: use(view, lease))
     assert "nothing was applied" in str(error)
     assert contents(q) == before
@@ -120,7 +125,8 @@ def test_a_table_dropped_under_a_running_client(
 def contents(q: FaultyQueue) -> dict[str, list[tuple[Any, ...]]]:
     """Return all rows of the queue's existing tables. For lanes, only sum their counters."""
     there = {name for (name,) in q.sql("SELECT name FROM sqlite_master WHERE type='table'")}
-    columns = {"messages": "*", "groups": "*", "state": "*", "dedup": "*", "dead": "*", "lane": "sum(n)"}
+    columns = dict.fromkeys(("messages", "places", "notes", "groups", "state", "dedup", "dead"), "*")
+    columns["lane"] = "sum(n)"
     return {
         table: q.sql(f"SELECT {what} FROM {q.table(table)}")
         for table, what in columns.items()
@@ -128,17 +134,17 @@ def contents(q: FaultyQueue) -> dict[str, list[tuple[Any, ...]]]:
     }
 
 
-@pytest.mark.parametrize("index", ["m_head", "g_ready"])
+@pytest.mark.parametrize("index", ["n_parked", "g_ready"])
 def test_an_index_dropped_under_a_running_client_stops_its_claims(q: FaultyQueue, index: str) -> None:
     view = q.open()
     view.publish(GROUP, 0)
     q.execute(f"DROP INDEX {q.table(index)}")
     raises_at_once(rqfast.SchemaError, lambda: view.claim("w"))
-    assert rows(q, "locked_by, attempts") == [(None, 0)]
+    assert rows(q, "token, attempts") == [(None, 0)]
 
 
 @each_use
-@pytest.mark.parametrize("index", ["m_head", "m_lock", "g_ready", "g_due"])
+@pytest.mark.parametrize("index", ["n_parked", "g_running", "g_ready", "g_due"])
 def test_a_dropped_index_never_makes_a_false_success(
     q: FaultyQueue, index: str, use: Callable[[View, rqfast.Lease[Any]], Any]
 ) -> None:
@@ -147,7 +153,7 @@ def test_a_dropped_index_never_makes_a_false_success(
     view.publish_many([("f", 0), (GROUP, 0)])
     lease = take(view)
     q.execute(f"DROP INDEX {q.table(index)}")
-    everything, before = contents(q), rows(q, "seq, locked_by, attempts, lock_expiry")
+    everything, before = contents(q), rows(q, "seq, token, attempts, lease_end")
     refused, answer = None, None
     try:
         answer = use(view, lease)
@@ -156,31 +162,33 @@ def test_a_dropped_index_never_makes_a_false_success(
     if refused is not None:
         assert contents(q) == everything or "may have taken effect in part" in refused
         return
-    assert rows(q, "seq, locked_by, attempts, lock_expiry") != before, f"told {answer!r}, nothing was done"
+    assert rows(q, "seq, token, attempts, lease_end") != before, f"told {answer!r}, nothing was done"
 
 
-@pytest.mark.parametrize("view_name", ["any", "high", "served", "served to a run", "leasing", "taken"])
+@pytest.mark.parametrize("view_name", ["any", "high", "claimed", "claimed to a run", "leasing", "stored_head"])
 def test_a_dropped_view_stops_claims_and_takes_no_message(q: FaultyQueue, view_name: str) -> None:
     view = q.open()
     view.publish(GROUP, 0, priority=2)
     q.execute(f"DROP VIEW {q.table(view_name.split()[0])}")
     # Without this view, a lone claim gets its full form, which reads the others.
     q.execute(f"DROP VIEW {q.table('claiming')}")
-    claim = {"served to a run": view.claim_run, "served": partial(view.claim_many, limit=2)}.get(view_name, view.claim)
+    claim = {"claimed to a run": view.claim_run, "claimed": partial(view.claim_many, limit=2)}.get(
+        view_name, view.claim
+    )
     error = raises_at_once(rqfast.SchemaError, lambda: claim("w", min_priority=int(view_name == "high")))
     # The other views are read by a statement with RETURNING, which v8 skips.
-    assert ("nothing was applied" in str(error)) == (view_name in ("any", "high", "served to a run"))
-    assert rows(q, "locked_by, attempts") == [(None, 0)]
+    assert ("nothing was applied" in str(error)) == (view_name in ("any", "high", "claimed", "claimed to a run"))
+    assert rows(q, "token, attempts") == [(None, 0)]
     assert view.publish(GROUP, 1) == rows(q)[-1][0]
 
 
-@pytest.mark.parametrize("view_name", ["any", "leasing", "taken", "claiming", "granted"])
+@pytest.mark.parametrize("view_name", ["any", "leasing", "stored_head", "claiming", "lone_head"])
 def test_a_lone_claim_works_if_only_one_of_its_forms_has_lost_a_view(q: FaultyQueue, view_name: str) -> None:
     view = q.open()
     view.publish(GROUP, 0)
     q.execute(f"DROP VIEW {q.table(view_name)}")
     lease = view.claim("w")
-    assert rows(q, "seq, locked_by, attempts") == [(lease.seq, lease.token, 1)]
+    assert rows(q, "seq, token, attempts") == [(lease.seq, lease.token, 1)]
 
 
 def test_another_client_is_not_disturbed_by_one_that_cannot_open(q: FaultyQueue) -> None:

@@ -68,24 +68,25 @@ def test_the_first_row_that_differs_is_named(cluster: Cluster) -> None:
         "DELETE FROM rqfast_5_messages WHERE seq IN (1777,1900)",
         "UPDATE rqfast_5_orders_groups SET turn=turn+1,ready_at=1 WHERE group_id='g3'",
         "INSERT INTO rqfast_5_orders_dedup(id,seq,until) VALUES('x',1,1)",
-        "DROP INDEX rqfast_5_m_lock",
+        "DROP INDEX rqfast_5_g_running",
     )
     write_into(two, "DROP TABLE rqfast_5_orders_dead")
     report = look(cluster)
     assert report.status == DISAGREE
     found = differences(report)
     assert found["rqfast_5_messages"] == f"seq 1777: missing on node {one.node_id}, exists on nodes {others}"
+    assert found["rqfast_5_places"].startswith("group_id 'g2': ") and f"node {one.node_id}" in found["rqfast_5_places"]
     assert found["rqfast_5_orders_groups"].startswith("group_id 'g3': ready_at, turn differs between ")
     assert f"node {one.node_id}" in found["rqfast_5_orders_groups"]
     assert found["rqfast_5_orders_dedup"].startswith("id 'x': missing on nodes ")
     assert (
-        "rqfast_5_m_lock" in found["indexes, views, triggers"]
+        "rqfast_5_g_running" in found["indexes, views, triggers"]
         or "rqfast_5_orders_dead" in found["indexes, views, triggers"]
     )
     assert f"node {two.node_id}: no such table" in found["rqfast_5_orders_dead"]
     assert found.keys() == {
-        "rqfast_5_messages", "rqfast_5_orders_groups", "rqfast_5_orders_dedup", "rqfast_5_orders_dead",
-        "indexes, views, triggers",
+        "rqfast_5_messages", "rqfast_5_places", "rqfast_5_orders_groups", "rqfast_5_orders_dedup",
+        "rqfast_5_orders_dead", "indexes, views, triggers",
     }  # fmt: skip
 
 
@@ -176,7 +177,6 @@ def test_a_difference_in_any_table_or_trigger_is_found(cluster: Cluster) -> None
     cluster.execute("INSERT INTO rqfast_5_all_crashed VALUES('jobs/1',0,1,0,1)")
     cluster.execute("INSERT INTO rqfast_5_all_replayed VALUES(1,9e9,9e9,NULL)")
     cluster.execute("INSERT INTO rqfast_5_all_reports VALUES('digest',1,9e9,'[]')")
-    cluster.execute("INSERT INTO rqfast_5_all_followers VALUES(999,'run','~w:1+2',1,0,'[1000]')")
     cluster.wait_applied()
     assert look(cluster).status == OK
     follower = cluster.followers()[0]

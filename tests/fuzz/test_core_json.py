@@ -94,7 +94,7 @@ def read(row: list[Any]) -> list[Any] | None:
     call = _core.Claim("w", VISIBILITY, _core.ClaimOptions(), 1, False)
     call.future = _core.ResultSlot()
     batch, program = request_of([call])
-    slots: list[Any] = [[row] if name == "claim_heads" else [] for name in program.names]
+    slots: list[Any] = [[row] if name == "claim_select" else [] for name in program.names]
     slots[-1] = [["[5,null,null,null]", NOW, -1]]
     try:
         replies = program.replies(slots)

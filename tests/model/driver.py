@@ -86,10 +86,10 @@ class Habits:
         self.single = 0.0
         # The share of requests that use the stored procedures if they can.
         self.stored = 0.0
-        # The share of runs that workers claim, and how often the followers of a group get leases. With their own dice.
+        # The share of runs that workers claim, and how often a run is no longer marked whole. With their own dice.
         self.run_dice = random.Random(f"runs {seed}")
         self.workers = self.run_dice.choice((0.0, 0.5, 0.9))
-        self.leasing = self.run_dice.choice((0.0, 0.0, 0.5))
+        self.doubting = self.run_dice.choice((0.0, 0.0, 0.5))
 
 
 def drive(statements: Statements, queue: str | None, seed: int, steps: int, **habits: object) -> Counter[str]:
@@ -110,7 +110,7 @@ def drive_on(
     store: Store, statements: Statements, queue: str | None, seed: int, steps: int, **habits: object
 ) -> Counter[str]:
     """Do the same on a store that does not have this queue yet."""
-    world = World(store, statements, queue)
+    world = World(store, statements, queue, returning=seed % 2 == 1)
     usual = Habits(seed)
     vars(usual).update(habits)
     for _ in range(steps):
@@ -130,8 +130,8 @@ def step(world: World, habits: Habits) -> None:
         _meddle(world, habits)
     if habits.dice.random() < habits.timing:
         _time(world, habits)
-    if habits.run_dice.random() < habits.leasing:
-        world.lease_followers(habits.run_dice.choice(habits.groups))
+    if habits.run_dice.random() < habits.doubting:
+        world.doubt_run(habits.run_dice.choice(habits.groups))
     world.check()
     some = choose.choice((EVERY, *SOME)) if habits.some else EVERY
     world.look(choose.choice(habits.min_priorities), choose.choice(PAUSES), some)

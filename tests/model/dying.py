@@ -23,6 +23,8 @@ NOW = 5000.0
 NEXT = [("next", n) for n in range(4)]
 TABLES = (
     "rqfast_5_messages",
+    "rqfast_5_places",
+    "rqfast_5_notes",
     "rqfast_5_groups",
     "rqfast_5_dedup",
     "rqfast_5_dead",
@@ -110,7 +112,7 @@ def snapshot(path: Path) -> list[list[Any]]:
 
 
 def _plain(value: Any, name: str) -> Any:
-    return value and value.split(":")[0] if name == "locked_by" else value
+    return value and value.split(":")[0] if name in ("token", "outside") else value
 
 
 def work(path: Path, told: Callable[[int], None]) -> None:

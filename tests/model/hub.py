@@ -36,10 +36,7 @@ OWN_STATEMENTS = (
     "INSERT INTO notes SELECT NULL WHERE ?>0",
     "INSERT INTO notes VALUES(?)",
 )
-MESSAGES = (
-    "SELECT seq,m.group_id,event,iif(is_held,token,locked_by) "
-    "FROM rqfast_5_messages m LEFT JOIN rqfast_5_following USING(seq) ORDER BY seq"
-)
+MESSAGES = "SELECT seq,group_id,event,token FROM rqfast_5_queued ORDER BY seq"
 
 
 class Clock(selectors.SelectSelector):

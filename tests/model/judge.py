@@ -51,7 +51,7 @@ OPERATIONS = {
     "give back": UNCLAIM,
 }
 HOW = {operation: how for how, operation in OPERATIONS.items()}
-READS = ("claim_heads", "single_claimed", "run_claim", "stored_claim", "lone_claim", "lone_ack_claim")
+READS = ("claim_heads", "claim_select", "run_claim", "stored_claim", "lone_claim", "lone_ack_claim")
 # Added to a hint when a timer is due.
 TIMER_DUE = 1024
 # How many leases in hand are remembered.
@@ -130,7 +130,7 @@ class Judge(Tables):
         )
         leads = [id(lead) for lead in client.leads(batch)]
         self.written += [self._writes[lead][1] for lead in leads if lead in self._writes]
-        names = [name for name in program.names if name.startswith(READS) and name != "run_claim_leases"]
+        names = [name for name in program.names if name.startswith(READS)]
         named = zip(names, replies[0].claimed, strict=True)
         reads = [sorted(rows, key=place_in_runs if name == "run_claim" else None) for name, rows in named]
         for place, (block, rows) in enumerate(zip(request.blocks, reads, strict=True)):

@@ -123,7 +123,7 @@ class QueueMachine(RuleBasedStateMachine):
         type(self).steps = []
         self.told: list[str] = []
         self.world = World(self.store, self.statements, None, self.told.append)
-        # A client's time must be above 0, which is the lock_expiry of a returned message.
+        # A client's time must be above 0, which is the ready_at of a claimable group.
         self.world.wait(max(BEHIND))
         self.calls: list[Plan] = []
         self.is_checked = False

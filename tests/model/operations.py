@@ -62,9 +62,9 @@ class AdminCall:
         assert self.group is not None
         for message in oracle.of(self.group):
             if message.holder is not None:
-                # Expired parking and ended runs do not count, but expired leases do: they can still be settled.
+                # Expired parking does not count, but expired leases do: they can still be settled.
                 is_over = message.holder == PARKED and not message.held_at(oracle.time)
-                self.done += not (is_over or message.holder in oracle.ended)
+                self.done += not is_over
                 message.holder, message.held_until = None, 0.0
         return False
 

@@ -148,9 +148,8 @@ class Oracle:
     schedules: dict[str, Schedule] = field(default_factory=dict)
     next_timer: float | None = None
     dead: dict[int, DeadLetter] = field(default_factory=dict)
-    # Tokens of runs. A run has ended if its lease expired and its group was claimed again.
+    # Tokens of runs.
     runs: set[str] = field(default_factory=set)
-    ended: set[str] = field(default_factory=set)
     dedup: dict[str, Known] = field(default_factory=dict)
     # By seq and name. Those of messages that are gone do not count.
     steps: dict[tuple[int, str], Step] = field(default_factory=dict)
@@ -209,8 +208,6 @@ class Oracle:
         """Return True if the settlement's lease still holds the message."""
         message = self.messages.get(settlement.seq)
         if message is None or (message.holder, message.group) != (settlement.token, settlement.group):
-            return False
-        if settlement.token in self.ended:
             return False
         if settlement.how != "extend" or message.held_at(self.time):
             return True
@@ -401,25 +398,29 @@ class Oracle:
     def hand_out_run(self, token: str, visibility: float, group: str, limit: int, is_workers: bool) -> list[Message]:
         """Lease the first messages of this group, up to the first that is not due. Return them.
 
-        In the run of a worker, a message is alone if it may have expired after a crash.
+        In the run of a worker, a message is alone if it may have expired after a crash. One that has expired before any
+        claim is left out.
         """
         run = list(itertools.takewhile(lambda message: message.due <= self.time, self.of(group)))[:limit]
         if is_workers:
             run = list(itertools.takewhile(lambda m: not (m.attempts and m.expires) or m.was_retried, run)) or run[:1]
+        run = [message for message in run if message.attempts or message not in self.expired(self.time)]
         self._hold(group, token, visibility, run)
         self.runs.add(token)
         return run
 
     def _hold(self, group: str, token: str, visibility: float, messages: list[Message]) -> None:
-        self.end_runs(group)
+        self._end_leases(group)
         for message in messages:
             message.holder, message.held_until = token, self.time + visibility
             message.attempts += 1
         self.groups[group].turn = self.turn
 
-    def end_runs(self, group: str) -> None:
-        """End expired runs of a group, because it is claimed again."""
-        self.ended |= {str(message.holder) for message in self.of(group)} & self.runs
+    def _end_leases(self, group: str) -> None:
+        """End every earlier lease of a group, because it is claimed again."""
+        for message in self.of(group):
+            if message.holder != PARKED:
+                message.holder, message.held_until = None, 0.0
 
     # -- other programs ----------------------------------------------------------------------------
 

@@ -19,18 +19,13 @@ CREATE TABLE inserts(id, seq);
 CREATE TABLE deletes(seq);
 CREATE TABLE leases(seq, seconds);
 CREATE TABLE effects(id CONSTRAINT bad_statement CHECK(id>=0));
-CREATE TRIGGER log_insert AFTER INSERT ON rqfast_5_q_messages WHEN NEW.event<>'' BEGIN
-    SELECT raise(ABORT,'poisoned') WHERE NEW.event LIKE '%poison%';
-    INSERT INTO inserts VALUES(NEW.event->>0,NEW.seq);
-END;
--- A large event can follow its row in a second statement.
-CREATE TRIGGER log_event AFTER UPDATE OF event ON rqfast_5_q_messages WHEN OLD.event='' BEGIN
+CREATE TRIGGER log_insert AFTER INSERT ON rqfast_5_q_messages BEGIN
     SELECT raise(ABORT,'poisoned') WHERE NEW.event LIKE '%poison%';
     INSERT INTO inserts VALUES(NEW.event->>0,NEW.seq);
 END;
 CREATE TRIGGER log_delete AFTER DELETE ON rqfast_5_q_messages BEGIN INSERT INTO deletes VALUES(OLD.seq); END;
-CREATE TRIGGER log_lease AFTER UPDATE ON rqfast_5_q_messages WHEN NEW.attempts>OLD.attempts BEGIN
-    INSERT INTO leases VALUES(NEW.seq,NEW.lock_expiry-sent_at());
+CREATE TRIGGER log_lease AFTER UPDATE OF last_claimed_at ON rqfast_5_q_groups WHEN NEW.leased IS NOT NULL BEGIN
+    INSERT INTO leases VALUES(NEW.leased,NEW.lease_end-sent_at());
 END;
 """
 

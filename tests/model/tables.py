@@ -11,11 +11,11 @@ from rqfast.arguments.group_filter import GroupFilter
 from rqfast.sql import Statements
 
 from .clients import Client, Row
-from .oracle import PARKED, Group, Oracle
+from .oracle import PARKED, Group, Message, Oracle
 from .plans import EVERY, Only
 from .stores import Store
 
-TABLES = ("messages", "groups", "state", "lane", "dedup", "dead", "schedules", "steps", "followers")
+TABLES = ("messages", "places", "notes", "groups", "state", "lane", "dedup", "dead", "schedules", "steps")
 
 
 def only_of(only: Only) -> tuple[str, str] | None:
@@ -79,15 +79,12 @@ class Tables:
         at, queue = self.oracle.time, self.statements.queue
         looks = [("look_high" if least else "look", least) for least in range(5)]
         tables, expected = self._tables()
-        found = self.store.read_all(
-            [*tables, self._two_workers(), *([queue[name], at, least] for name, least in looks)]
-        )
+        found = self.store.read_all([*tables, *([queue[name], at, least] for name, least in looks)])
         self._compare_tables(found, expected)
-        assert found[len(tables)] == [], "two workers in a group"
         hints = {row[0]: row[-1] for row in found[1]}
         self._check_hints(hints)
         may, held_back = self.oracle.claimable(), self._held_back(hints, EVERY, at)
-        for (name, least), rows in zip(looks, found[len(tables) + 1 :], strict=True):
+        for (name, least), rows in zip(looks, found[len(tables) :], strict=True):
             among = [group for group in may if self.oracle.groups[group].priority >= least]
             self._check_look(name, rows[0], among, held_back, at)
 
@@ -104,9 +101,10 @@ class Tables:
         """Return the reads and the expected rows. Those of the groups lack the last column."""
         oracle = self.oracle
         letters = "seq,group_id,event,rank,due,headers,published_at,attempts,priority,reason,error,died_at"
+        lease = "token,lease_end,leased,newest NOTNULL"
         reads = [
             self._messages(),
-            self.whole("group_id,priority,turn,paused,ready_at", "groups", "group_id"),
+            self.whole(f"group_id,priority,turn,paused,head,head_due,{lease},ready_at", "groups", "group_id"),
             self.whole("id,seq,until", "dedup", "id"),
             self.whole("lane,n,at", "lane", "lane"),
             self.whole("t,turn,paused,removing,next_timer", "state", "id"),
@@ -114,12 +112,14 @@ class Tables:
             [f"SELECT n FROM {self.own} ORDER BY rowid"],
             self.whole("name,next_at,group_id,event,rule,last_at,paused", "schedules", "name"),
             self.whole("seq,name,result,done_at", "steps", "seq,name"),
+            self._strays(),
         ]
         lanes = [[lane.name, lane.number, lane.at] for client in self.clients.values() for lane in client.lanes]
         lanes.sort()
+        messages = oracle.by_group()
         expected: list[list[Row]] = [
-            [list(vars(message).values()) for _, message in sorted(oracle.messages.items())],
-            [_group_row(name, one) for name, one in sorted(oracle.groups.items())],
+            [_message_row(message, oracle.time) for _, message in sorted(oracle.messages.items())],
+            [_group_row(name, one, messages.get(name, []), oracle.runs) for name, one in sorted(oracle.groups.items())],
             [[name, *known] for name, known in sorted(oracle.dedup.items())],
             lanes,
             [[oracle.time, oracle.turn, oracle.paused, 0, oracle.next_timer]],
@@ -131,17 +131,30 @@ class Tables:
                 for (seq, name), step in sorted(oracle.steps.items())
                 if seq in oracle.messages or seq in oracle.dead
             ],
+            [],
         ]
         return reads, expected
 
     def _messages(self) -> Row:
-        """Return the read of all messages. A follower has the attempt and the lease of its run."""
-        lease = "iif(is_held,token,locked_by),iif(is_held,until,coalesce(lock_expiry,0))"
+        """Return the read of all messages. A parking that has ended may stay in the notes, so it is left out."""
+        parking = "iif(parked_until>=?,parked_until,NULL)"
+        failed = f'EXISTS(SELECT 1 FROM "{self.names["notes"]}" n WHERE n.seq=q.seq AND failures>0)'
         columns = (
-            f"seq,m.group_id,event,rank,due,headers,published_at,attempts+(token NOTNULL),{lease},error,key,expires"
+            f"seq,group_id,event,rank,due,headers,published_at,attempts,token,lease_end,{parking},error,key,expires"
         )
-        tables = f'"{self.names["messages"]}" m LEFT JOIN "{self.names["following"]}" USING(seq)'
-        return [f"SELECT {columns},retried NOTNULL FROM {tables} ORDER BY seq"]
+        return [f'SELECT {columns},{failed} FROM "{self.names["queued"]}" q ORDER BY seq', self.oracle.time]
+
+    def _strays(self) -> Row:
+        """Return the read of places and notes that belong to no message, and of messages without their place."""
+        messages, places, notes = (f'"{self.names[table]}"' for table in ("messages", "places", "notes"))
+        due = f"ifnull((SELECT due FROM {notes} n WHERE n.seq=m.seq),due)"
+        right, found = f"SELECT group_id,rank,{due},seq,key FROM {messages} m", f"SELECT * FROM {places}"
+        parts = {
+            "place": f"{found} EXCEPT {right}",
+            "message": f"{right} EXCEPT {found}",
+            "note": f"SELECT seq,group_id FROM {notes} EXCEPT SELECT seq,group_id FROM {messages}",
+        }
+        return [" UNION ALL ".join(f"SELECT '{kind}',seq FROM ({query})" for kind, query in parts.items())]
 
     @property
     def own(self) -> str:
@@ -159,17 +172,16 @@ class Tables:
                 latest = max(ready, self.oracle.time)
                 assert hints[group] <= latest, f"ready_at of {group!r} is {hints[group]}, it is ready at {latest}"
 
-    def _two_workers(self) -> Row:
-        """Return the query for groups with two workers, at least one of them of rqfast."""
-        where = f"locked_by<>'{PARKED}' AND lock_expiry>=?"
-        more = "HAVING count(DISTINCT locked_by)>1 AND max(locked_by GLOB '~*')"
-        leases = (
-            f'SELECT group_id,locked_by,lock_expiry FROM "{self.names["messages"]}" '
-            f'UNION ALL SELECT group_id,token,until FROM "{self.names["following"]}" WHERE is_held'
-        )
-        query = f"SELECT group_id,count(*) FROM ({leases}) WHERE {where} GROUP BY 1 {more}"
-        return [query, self.oracle.time]
+
+def _message_row(message: Message, time: float) -> Row:
+    lease = [None, None] if message.holder in (None, PARKED) else [message.holder, message.held_until]
+    parking = message.held_until if message.holder == PARKED and message.held_at(time) else None
+    fields = list(vars(message).values())
+    return [*fields[:8], *lease, parking, *fields[10:]]
 
 
-def _group_row(name: str, group: Group) -> Row:
-    return [name, group.priority, group.turn, group.paused]
+def _group_row(name: str, group: Group, messages: list[Message], runs: set[str]) -> Row:
+    """Return the row of a group with these messages. It has one lease, so it can have no second worker."""
+    head = [messages[0].seq, messages[0].due] if messages else [None, None]
+    leases = ([m.holder, m.held_until, m.seq, m.holder in runs] for m in messages if m.holder not in (None, PARKED))
+    return [name, group.priority, group.turn, group.paused, *head, *next(leases, [None, None, None, False])]

@@ -116,7 +116,7 @@ EDITS = {
     "numbers are not compared": Edit("lanes_step", "=(j.value->>1)-1 THEN", "<(j.value->>1)+9 THEN"),
     "seqs are counted from the transaction's base": Edit("lanes_step", "+(j.value->>2)", ""),
     "lost settlements stay in the first lane": Edit("lanes_lost", " AND d.l<>?2", " AND d.l=?2"),
-    "all claims share one token": Edit("lanes_claim_heads", "?1->>(row_number()OVER(ORDER BY h)-1)", "?1->>0"),
+    "all claims share one token": Edit("lanes_tokens", "?3->>(row_number() OVER (ORDER BY head)-1)", "?3->>0"),
 }
 PATCHES: dict[str, tuple[Any, str, Any]] = {
     "a lane occurs twice in one transaction": (RqliteBackend, "run_together", run_one_twice),

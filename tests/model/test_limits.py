@@ -231,16 +231,17 @@ MUTANTS = {
     "a period is too short": ("c.at>(SELECT t FROM {state})-l.seconds", "c.at>(SELECT t FROM {state})-l.seconds/2"),
     "only one limit of a group applies": ("s.size<=length(", "s.size=1 AND length("),
     "groups that are retried later take a place": (
-        "{m_running} WHERE locked_by<>'__parked__'",
-        "{m_lock} WHERE locked_by NOTNULL",
+        "{g_running} WHERE lease_end>=(SELECT t FROM {state})",
+        "{g_running} WHERE lease_end>=(SELECT t FROM {state}) UNION ALL "
+        "SELECT group_id,parked_until FROM {notes} WHERE parked_until>=(SELECT t FROM {state})",
     ),
-    "no group continues when another one ends": ("WHERE +l.again>", "WHERE 0 AND l.again>"),
+    "no group continues when another one ends": ("AND +again>", "AND 0 AND again>"),
     "no group continues when time has passed": ("0.001+min(", "9e9+min("),
     "groups wait for a limit that was removed": (
         "SET waits_for=NULL, ready_at=iif(ready_at=7e15,0,ready_at) WHERE",
         "SET waits_for=NULL WHERE",
     ),
-    "an expired lease takes a place again": ("s.size<=length(m.group_id)", "0"),
+    "an expired lease takes a place again": ("s.size<=length(g.group_id)", "0"),
 }
 
 

@@ -26,6 +26,7 @@ from rqfast._core import (
 from rqfast.sql import Statements, registry
 from rqfast.sql.objects import REQUIRED
 
+from .changes import EXPIRED_RUN, NEW_HEADS, RENAME, change, change_group, note
 from .edits import Edit
 
 NOW = 100.0
@@ -41,30 +42,30 @@ CASES = {
     "nothing else": ("DELETE FROM rqfast_5_messages WHERE seq>1;"
                      "DELETE FROM rqfast_5_groups WHERE group_id>'a'", set()),
     "all fields": (
-        "UPDATE rqfast_5_messages SET attempts=5,retried=2,forgiven=1,started=5,"
-        "expires=50,key='k',headers='{}',error='e'",
+        change("key='k'") + "UPDATE rqfast_5_messages SET headers='{}';"
+        + note(attempts=5, failures=2, crashes=1, started=6, parked_until=50, expires=50, error="e"),
         set(),
     ),
     "client behind": ("UPDATE rqfast_5_state SET t=103.123456789", set()),
-    "same end of leases": ("UPDATE rqfast_5_messages SET lock_expiry=110.25 WHERE seq=1;"
-                           "UPDATE rqfast_5_groups SET ready_at=110.25 WHERE group_id='a'", set()),
-    "next one delayed": ("UPDATE rqfast_5_messages SET due=200 WHERE seq=2", set()),
-    "own group paused": ("UPDATE rqfast_5_groups SET paused=1,ready_at=9e15 WHERE group_id='a'", set()),
-    "expired run": ("UPDATE rqfast_5_messages SET locked_by='~x+1',lock_expiry=50 WHERE seq=3;"
-                    "INSERT INTO rqfast_5_followers VALUES(3,'b','~x+1',50,0,'[4]')", set()),
-    "lease taken": ("UPDATE rqfast_5_messages SET locked_by='~x' WHERE seq=1", CALLS - {"claim"}),
-    "lease of another group": ("UPDATE rqfast_5_messages SET group_id='z' WHERE seq=1", CALLS - {"claim"}),
-    "lease expired": ("UPDATE rqfast_5_messages SET lock_expiry=50 WHERE seq=1;"
-                      "UPDATE rqfast_5_messages SET locked_by='~x',lock_expiry=200 WHERE seq=2", {"extend"}),
+    "same end of leases": (change_group("a", lease_end=110.25, ready_at=110.25), set()),
+    "next one delayed": (change("due=200", "seq=2"), set()),
+    "new head": (change("rank=-1", "seq=2"), set()),
+    "own group paused": (change_group("a", paused=1, ready_at=9e15), set()),
+    "expired run": (EXPIRED_RUN, set()),
+    "lease taken": (change_group("a", token="~x"), CALLS - {"claim"}),
+    "lease of another group": (RENAME, CALLS - {"claim"}),
+    "lease of another message": (change_group("a", leased=2), CALLS - {"claim"}),
+    "lease expired": (change_group("a", lease_end=50) + note("seq=2", parked_until=200), {"extend"}),
     "queue paused": ("UPDATE rqfast_5_state SET paused=1", CLAIMS | NACKS),
     "timer due": ("UPDATE rqfast_5_state SET next_timer=100.25", CLAIMS | NACKS),
     "limit": ("INSERT INTO rqfast_5_limits(prefix,upto,running,again) VALUES('x','y',1,0)", CLAIMS | NACKS),
     "group due": ("UPDATE rqfast_5_groups SET ready_at=100.25 WHERE group_id='b'", CLAIMS),
     "group empty": ("DELETE FROM rqfast_5_messages WHERE group_id='b'", CLAIMS),
     "group paused": ("UPDATE rqfast_5_groups SET paused=1 WHERE group_id='b'", CLAIMS),
-    "group leased": ("UPDATE rqfast_5_messages SET locked_by='~x',lock_expiry=100.25 WHERE seq=4", CLAIMS),
-    "head delayed": ("UPDATE rqfast_5_messages SET due=200 WHERE group_id='b'", CLAIMS),
-    "head expired": ("UPDATE rqfast_5_messages SET expires=100.25 WHERE seq=3", CLAIMS),
+    "group leased": (change_group("b", token="~x", lease_end=100.25, leased=4), CLAIMS),
+    "group parked": (note("seq=4", parked_until=100.25), CLAIMS),
+    "head delayed": (change("due=200", "group_id='b'"), CLAIMS),
+    "head expired": (note("seq=3", expires=100.25) + "UPDATE rqfast_5_state SET next_timer=100.25", CLAIMS | NACKS),
 }  # fmt: skip
 
 
@@ -78,10 +79,10 @@ class Client:
         for text, *values in registry.creating(statements, None):
             self.db.execute(text, values)
         self.db.execute(statements.operate["history_add"])
-        self.db.execute(statements.queue["followers_end"])
         self.db.execute(statements.queue["lane_open"], ('["lane"]', 0))
         self.db.executemany("INSERT INTO rqfast_5_groups(group_id) VALUES(?)", "abc")
         self.db.executemany("INSERT INTO rqfast_5_messages(group_id,event,published_at) VALUES(?,'1',1/3.0)", "aabbc")
+        self.db.execute(NEW_HEADS)
         self.lease = self.claim()
 
     def close(self):
@@ -120,7 +121,7 @@ def compare(statements, case, call):
     """Run a call in both forms. Return whether the short one refused it."""
     now = NOW + 0.25
     with closing(Client(statements)) as client:
-        client.db.executescript(CASES[case][0])
+        client.db.executescript(f"{CASES[case][0]};{NEW_HEADS}")
         before, (_, lone) = client.rows(), client.prepare(call, now)
         assert [name[:5] for name in lone.names] == ["lone_"]
         client.db.execute("BEGIN")
@@ -152,25 +153,26 @@ def test_a_lone_call_leaves_the_same_rows_or_is_refused(case):
     assert {call for call in CALLS if compare(statements, case, call)} == CASES[case][1]
 
 
-REFUSE = f"RAISE(ABORT,'{UNUSUAL}')"
 PROCEDURES = {
     "claim": "claiming_do", "ack and claim": "continuing_do", "ack": "finishing_do", "nack": "nacking_do",
     "extend": "extending_do",
 }  # fmt: skip
 # For each reason to refuse: the text that tests it, and one that does not.
 CONDITIONS = {
-    "lease taken": ("locked_by=NEW.token", "1"),
-    "lease of another group": ("AND group_id=NEW.group_id", ""),
-    "lease expired": (" AND lock_expiry>=NEW.t", ""),
+    "lease taken": ("token=NEW.token", "1"),
+    "lease of another group": ("group_id=NEW.group_id AND token", "token"),
+    "lease of another message": (" AND leased=NEW.seq", ""),
+    "lease expired": (" AND lease_end>=NEW.t", ""),
     "queue paused": ("paused OR ", ""),
     "timer due": ("next_timer<=", "next_timer<"),
     "limit": ("EXISTS(SELECT 1 FROM rqfast_5_limits)", "0"),
     "group due": ("ready_at<=", "ready_at<"),
-    "group empty": (f"LIMIT 1),{REFUSE}", "LIMIT 1),NULL"),
+    "group empty": ("g.head_due<=", "ifnull(g.head_due,0)<="),
     "group paused": ("g.paused=0", "1"),
-    "group leased": ("l.lock_expiry>=", "l.lock_expiry>"),
-    "head delayed": ("k.due<=NEW.t", "1"),
-    "head expired": ("expires>", "expires>="),
+    "group leased": ("g.lease_end>=", "g.lease_end>"),
+    "group parked": ("parked_until>=", "parked_until>"),
+    "head delayed": ("g.head_due<=NEW.t", "1"),
+    "head expired": ("next_timer<=", "next_timer<"),
 }
 MUTANTS = [(case, call, *CONDITIONS[case]) for case in CASES for call in PROCEDURES if call in CASES[case][1]]
 MUTANTS += [("usual", call, "=NEW.number-1", "<=NEW.number") for call in PROCEDURES]

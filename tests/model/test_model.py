@@ -51,7 +51,7 @@ SEEN_STEPS = (
     "step saved", "sleep", "dead", "redrive", "drop", "delete", "purge", "bundle refused", "reply lost", "crash",
 )  # fmt: skip
 SEEN_RUNS = (
-    "many long runs", "ack of a whole run", "ack of a prefix", "followers leased", "ack early", "ack lost",
+    "many long runs", "ack of a whole run", "ack of a prefix", "run doubted", "ack early", "ack lost",
     "reply lost",
 )  # fmt: skip
 SEEN_BESIDE = ("leases", "long run", "ack", "ack lost", "plain publish")
@@ -119,7 +119,7 @@ def test_longer_histories_from_fixed_seeds(queue: str | None) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("plain", [0.0, 0.1])
 def test_longer_histories_of_runs_in_both_forms(plain: float) -> None:
-    histories(None, SEEN_RUNS, runs=0.9, workers=0.6, leasing=0.2, crowd=25, plain=plain)
+    histories(None, SEEN_RUNS, runs=0.9, workers=0.6, doubting=0.2, crowd=25, plain=plain)
 
 
 def test_a_new_run_of_a_schedule_is_not_taken_for_the_missed_one() -> None:

@@ -47,9 +47,10 @@ from rqfast.sql import Statements, registry
 from .clients import Answer, Client, Lane, NotApplied, Row
 from .judge import OPERATIONS, Judge, has_outcome, place_in_runs
 from .operations import AdminCall
+from .oracle import PARKED
 from .plain import PlainSide
 from .plans import ANSWERED, CRASHED, GIVEN_UP, KEYS, REPLY_LOST, TIMING, Bound, Done, Op, Plan, Pub, Save, Take
-from .stores import Slots, Store
+from .stores import ServerStore, Slots, Store
 from .tables import only_of
 
 # How many settled leases are remembered.
@@ -131,15 +132,23 @@ class World(Judge):
         statements: Statements,
         queue: str | None = None,
         tell: Callable[[str], None] = lambda text: None,
+        *,
+        returning: bool = False,
     ) -> None:
         super().__init__(store, statements, tell)
-        self.texts = StatementTexts(statements.queue, False, statements.operate, statements.operations)
+        texts = statements.queue
+        if returning or isinstance(store, ServerStore):
+            # rqlite returns the rows of a claim only for RETURNING. Both statements have the same parameters and rows.
+            texts = texts | {"claim_select": texts["claim_heads"]}
+        self.texts = StatementTexts(texts, False, statements.operate, statements.operations)
         self.now = 1000.0
         self.spent: list[Lease[Any]] = []
         self.clients = {"A": Client("A", 1, 6, 40.0), "B": Client("B", 2, 100, 15.0), "C": Client("C", 1, 100, 15.0)}
         self._events = 0
         self._crashes = 0
         self._is_expiring = False
+        # False for clients that have not yet heard that a timer is due.
+        self.runs_timers = True
         self.plain = PlainSide(self)
         self.store.transaction(registry.creating(statements, queue))
         self.store.transaction([[f"CREATE TABLE {self.own}(n INT)"]])
@@ -206,7 +215,7 @@ class World(Judge):
 
     def _run_due_expiries(self) -> None:
         """Remove expired messages before a request, as clients do. A claim does not take them."""
-        while not self._is_expiring and self.oracle.expired(max(self.oracle.time, self.now)):
+        while self.runs_timers and not self._is_expiring and self.oracle.expired(max(self.oracle.time, self.now)):
             self._is_expiring = True
             self.request("A", [Op("run_timers")])
             self._is_expiring = False
@@ -504,20 +513,21 @@ class World(Judge):
         """Advance the clock."""
         self.now += seconds
 
-    def lease_followers(self, group: str) -> None:
-        """Give each message of the group's run its own lease, as the claim of a hub or of an older version does."""
-        delete = f'DELETE FROM "{self.names["followers"]}" WHERE group_id=? RETURNING head'
-        self.counts["followers leased"] += len(self.store.transaction([[delete, group]])[0])
+    def doubt_run(self, group: str) -> None:
+        """Forget that the group's run is whole, so that each of its acks is tested."""
+        update = f'UPDATE "{self.names["groups"]}" SET is_whole=0 WHERE group_id=? AND newest AND is_whole RETURNING 1'
+        self.counts["run doubted"] += len(self.store.transaction([[update, group]])[0])
 
     def expire_by_hand(self, group: str) -> None:
-        """Let the messages of a group expire soon."""
+        """Let the messages of a group expire soon. One that is parked without a failure never has an expiry."""
         at = self.now + 2.5
-        self.lease_followers(group)
+        messages = [one for one in self.oracle.of(group) if one.holder != PARKED or one.was_retried]
+        note = "(seq,group_id,expires) VALUES(?1,?2,?3) ON CONFLICT(seq) DO UPDATE SET expires=?3"
         self.store.transaction([
-            [f'UPDATE "{self.names["messages"]}" SET expires=? WHERE group_id=?', at, group],
+            *([f'INSERT INTO "{self.names["notes"]}"{note}', message.seq, group, at] for message in messages),
             [f'UPDATE "{self.names["state"]}" SET next_timer=min(ifnull(next_timer,?1),?1)', at],
         ])  # fmt: skip
-        for message in self.oracle.of(group):
+        for message in messages:
             message.expires = at
         self.oracle.next_timer = min(at, self.oracle.next_timer or at)
 

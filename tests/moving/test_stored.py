@@ -30,11 +30,31 @@ from tests.support.command import call
 
 each_version = pytest.mark.parametrize("version", RELEASED, ids=str)
 
-# The version that added a side table, a read of that, and the read that finds the same rows after the upgrade.
+MESSAGE = "seq, group_id, event, rank, due, headers, published_at, key, expires, error"
+# The version that added a side table or a column, a read of it, and the read that finds the same after the upgrade.
 MERGED = [
     (Version(4, 1), "SELECT seconds FROM rqfast_revised_day_offset", "SELECT day_offset FROM rqfast_5_revised_state"),
     (Version(4, 1), "SELECT * FROM rqfast_revised_tracebacks", "SELECT seq, traceback FROM rqfast_5_revised_dead"),
     (Version(4, 5), "SELECT *, 1 FROM rqfast_unfinished_ended", "SELECT prefix, ended FROM rqfast_5_unfinished_limits"),
+    (
+        Version(4, 1),
+        "SELECT seq, retried FROM rqfast_revised_messages WHERE retried",
+        "SELECT seq, failures FROM rqfast_5_revised_notes WHERE failures",
+    ),
+    (
+        Version(4, 6),
+        f"SELECT {MESSAGE}, attempts, started, crashes, ifnull(retried - forgiven, 0), locked_by "
+        "FROM rqfast_unfinished_messages WHERE crashes AND started",
+        f"SELECT {MESSAGE}, attempts, started, crashes, failures, token FROM rqfast_5_unfinished_queued "
+        "JOIN (SELECT seq, started, crashes, failures FROM rqfast_5_unfinished_notes) USING (seq) "
+        "WHERE crashes AND started",
+    ),
+    (
+        Version(4, 5),
+        "SELECT head, group_id, token, until FROM rqfast_unfinished_followers UNION "
+        "SELECT value, group_id, token, until FROM rqfast_unfinished_followers, json_each(seqs) ORDER BY 1",
+        "SELECT seq, group_id, token, lease_end FROM rqfast_5_unfinished_queued WHERE token GLOB '*+*' ORDER BY 1",
+    ),
 ]
 
 
@@ -113,17 +133,9 @@ def versions(file: str) -> set[int]:
 @pytest.mark.slow
 @each_version
 def test_an_upgrade_reaches_the_current_version_and_keeps_the_state_of_revision_1(file: str, version: Version) -> None:
-    reads = [
-        f"SELECT seq, retried FROM rqfast_{REVISED}_messages WHERE retried",
-        f"SELECT group_id, asked FROM rqfast_{REVISED}_groups WHERE asked",
-    ]
+    reads = [f"SELECT group_id, asked FROM rqfast_{REVISED}_groups WHERE asked"]
     if version >= Version(4, 5):
-        messages = f"rqfast_{UNFINISHED}_messages"
-        [(columns,)] = sql(file, f"SELECT group_concat(name) FROM pragma_table_info('{messages}')")
-        crashes = f"SELECT {columns} FROM {messages} WHERE crashes AND started"
-        reads += [crashes] if version > Version(4, 5) else []
         reads += [f"SELECT * FROM rqfast_{UNFINISHED}_imports"]
-        reads += [f"SELECT head, group_id, token, until, seqs FROM rqfast_{UNFINISHED}_followers"]
     if version >= Version(4, 9):
         reads += [f"SELECT seq, expires, reason, moved_to FROM rqfast_{MOVED}_history"]
     before = {read: sql(file, read) for read in reads if version >= Version(4, 1)}
@@ -317,7 +329,7 @@ def test_an_overdue_message_without_its_expiry_is_not_replayed(file: str) -> Non
 def test_a_start_that_a_retry_has_ended_is_cleared(file: str, started: int, kept: int | None) -> None:
     change(file, "UPDATE rqfast_unfinished_messages SET retried=2, started=? WHERE group_id='crashing'", started)
     rqfast.connect(file, queue=UNFINISHED, clock=lambda: WRITTEN_AT).close()
-    assert sql(file, "SELECT started FROM rqfast_5_unfinished_messages WHERE group_id='crashing'") == [(kept,)]
+    assert sql(file, "SELECT started FROM rqfast_5_unfinished_notes WHERE group_id='crashing'") == [(kept,)]
 
 
 @since(Version(4, 5))

@@ -269,6 +269,17 @@ def stored_procedures(queue: Queue, counted: Counted) -> None:
         queue.purge(FREE)
 
 
+def heads_on_rqlite(queue: Queue, counted: Counted) -> None:
+    """A file reads the heads of a claim with another statement."""
+    inside: Any = queue
+    database = inside._dispatcher._database
+    queue.publish(FREE, 1)
+    lease = queue.claim(group_id=FREE, visibility=VISIBILITY)
+    with counted("claim_heads"):
+        database._writer.transaction([[database.statements.queue["claim_heads"], lease.token, VISIBILITY]])
+    queue.ack(lease)
+
+
 def lone_calls(queue: Queue, counted: Counted) -> None:
     """Run the statements of lone calls to rqlite. Some shapes of a queue refuse them."""
     inside: Any = queue
@@ -311,6 +322,7 @@ CALLS: dict[str, Calls] = {
     "claims ahead": claims_ahead,
     "many waiting claims": many_waiting_claims,
     "stored procedures": stored_procedures,
+    "heads on rqlite": heads_on_rqlite,
     "lone calls": lone_calls,
     "hub": through_a_hub,
 }

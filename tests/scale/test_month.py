@@ -32,6 +32,8 @@ FREE_LIST = 2048
 # The most rows that a table may have in the evening. A new table needs an entry, and load that fills it.
 MAX_ROWS = {
     "messages": 2,
+    "places": 2,
+    "notes": 2,
     "groups": 2,
     "state": 1,
     "lane": 2 * 3 * (CLIENTS + 5),  # Two days of clients, which have three lanes on rqlite.
@@ -49,7 +51,6 @@ MAX_ROWS = {
     "imports": 7,
     "crashed": 0,  # Only a row of a user table that is removed after a crash leaves one.
     "replayed": 0,  # Only a replay leaves rows. tests/contract/test_replay.py has them pruned.
-    "followers": 1,
 }
 
 

@@ -37,8 +37,6 @@ NAMES |= {for_prefix(text, '["a/"]'): name for name, text in STATEMENTS.queue.it
 # These read all leased and parked messages. They do so only after a lost reply, or after a minute without a write.
 READ_LOCKED = {"claim_read", "claim_read_bare", "run_read", "run_read_bare", "other_time"}
 MANY_LOCKED = {"running", "just expired", "retrying", "retrying under a limit", "many full limits"}
-# SQLite scans a joined table if the statistics show one row, until a client removes them.
-JOIN_MESSAGES = {"dead_insert", "settle_apply", "run_ack_verdict"}
 
 
 def name_of(text: str) -> str:
@@ -125,7 +123,7 @@ def queues(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Queues:
 def test_the_work_of_a_request_does_not_grow_with_the_queue(queues: Queues, shape: str, analyzed_at: int) -> None:
     statistics = queues.statistics(analyzed_at) if analyzed_at else []
     small, large = (queues.work(shape, size, statistics) for size in (SMALL, LARGE))
-    known = (READ_LOCKED if shape in MANY_LOCKED else set()) | (JOIN_MESSAGES if analyzed_at == 1 else set())
+    known = READ_LOCKED if shape in MANY_LOCKED else set()
     for steps in (*small.values(), *large.values()):
         for name in known:
             del steps[STATEMENTS.queue[name]]
@@ -147,6 +145,42 @@ def test_a_page_of_groups_by_name_does_not_read_the_others(queues: Queues) -> No
             assert len(queue.groups(order="name", after="a/old/2000/x")) == len(page) == 100
 
     assert not grown(queues, SHAPES["ready"], pages)
+
+
+@pytest.mark.parametrize("shape", ["ready", "delayed"])
+def test_a_page_of_a_rare_state_does_not_read_the_other_groups(queues: Queues, shape: str) -> None:
+    def pages(queue: Queue, counted: Counted, clock: Clock) -> None:
+        queue.publish_many((f"z/{state}", 0) for state in ("running", "failing", "paused"))
+        queue.claim(group_id="z/running")
+        queue.nack(queue.claim(group_id="z/failing"), 60)
+        queue.pause("z/paused")
+        for state, count in {"running": 1, "retrying": 1, "failing": 1, "sleeping": 0, "paused": 1}.items():
+            for order in ("name", "oldest"):
+                with counted(f"{state} by {order}"):
+                    assert len(queue.groups(state=state, order=order)) == count
+
+    assert not grown(queues, SHAPES[shape], pages)
+
+
+@pytest.mark.parametrize("state", ["running", "retrying", "paused"])
+def test_a_page_by_name_does_not_read_all_groups_of_its_state(queues: Queues, state: Any) -> None:
+    def page(queue: Queue, counted: Counted, clock: Clock) -> None:
+        with counted("a page"):
+            assert len(queue.groups(state=state, order="name", after="a/old/1000/x")) == 100
+
+    assert not grown(queues, SHAPES[state], page)
+
+
+def test_an_ack_does_not_read_the_rest_of_its_run(queues: Queues) -> None:
+    def acks(queue: Queue, counted: Counted, clock: Clock) -> None:
+        run = queue.claim_run(limit=LARGE)
+        for place in range(3):
+            with counted(f"ack {place}"):
+                queue.ack(run[place])
+        with counted("extend"):
+            queue.extend(run[3], 60)
+
+    assert not grown(queues, SHAPES["one group"], acks)
 
 
 def shared_key(queue: Queue, size: int) -> None:

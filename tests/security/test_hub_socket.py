@@ -78,7 +78,7 @@ def request(lane: str, number: int, **fields: Any) -> list[Any]:
     """Return a request as a hub gets it."""
     made = orjson.loads(encode_request(Request(lane, number)))
     for name, value in fields.items():
-        made[{"publishes": 8, "groups": 9, "tidy": 15, "after_claims": 16}[name]] = value
+        made[{"publishes": 4, "groups": 5, "tidy": 11, "after_claims": 12}[name]] = value
     return list(made)
 
 

@@ -39,7 +39,7 @@ COMPOSED: dict[str, set[str]] = {
     "migrations/old_tables.py": {"table", "','.join(names)", "',OLD.'.join(names)"},
     # The user's own checked query, and constants for each of its columns.
     "sql/exact_rows.py": {"query", "query[:at]", "query[at:]", "_ROWS", "names", "values", "texts"},
-    "sql/task_results.py": {"messages"},  # the name of the queue's table
+    "sql/task_results.py": {"messages", "places"},  # the names of the queue's tables
     "devserver/clock.py": {"name", "','.join('?' * len(given))"},  # one of its own functions
     "devserver/database.py": {"synchronous"},  # OFF or NORMAL
     # One of a fixed list, and integers.

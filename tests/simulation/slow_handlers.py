@@ -22,7 +22,7 @@ async def handle_all(path):
     @worker.subscriber()
     async def handle(event):
         await asyncio.sleep(0.08)
-        held.extend(database.execute("SELECT count(locked_by) FROM rqfast_5_messages").fetchone())
+        held.extend(database.execute("SELECT ifnull(sum(messages),0) FROM rqfast_5_leases").fetchone())
 
     return (await worker.serve(burst=True)).acked, max(held)
 

@@ -24,19 +24,39 @@ RESTART_SECONDS, BURST_PAUSE = 1, 40
 MAX_BROKEN_CALLS = 200
 
 # Earlier releases run here too, and they have other names.
-MESSAGES, STATE, FOLLOWING = map(table_names(None).get, ("messages", "state", "following"))
+MESSAGES, GROUPS, NOTES, STATE, QUEUED, FOLLOWING = map(
+    table_names(None).get, ("messages", "groups", "notes", "state", "queued", "following")
+)
 TABLES = f"""
 CREATE TABLE effects(seq INT);
 CREATE TABLE claims(seq INT, at REAL);
 CREATE TABLE ends(seq INT, at REAL);
-CREATE TRIGGER note_claim AFTER UPDATE OF attempts ON {MESSAGES} WHEN NEW.attempts>OLD.attempts
-BEGIN INSERT INTO claims SELECT NEW.seq, t FROM {STATE}; END;
 CREATE TRIGGER note_end AFTER DELETE ON {MESSAGES} BEGIN INSERT INTO ends SELECT OLD.seq, t FROM {STATE}; END;
 """
-LEASED = f"""
-SELECT * FROM {MESSAGES} WHERE locked_by GLOB :token
-UNION SELECT * FROM {MESSAGES} WHERE seq IN (SELECT seq FROM {FOLLOWING} WHERE is_held AND token GLOB :token)
-"""
+if QUEUED:
+    CLAIMS = f"""
+    CREATE TRIGGER note_claim AFTER UPDATE OF last_claimed_at ON {GROUPS} WHEN NEW.leased IS NOT NULL
+    BEGIN INSERT INTO claims VALUES(NEW.leased, NEW.last_claimed_at); END;
+    CREATE TRIGGER note_run AFTER UPDATE OF newest ON {GROUPS} WHEN NEW.newest IS NOT NULL BEGIN
+        INSERT INTO claims SELECT seq, NEW.last_claimed_at FROM {QUEUED}
+        WHERE group_id=NEW.group_id AND (rank,due,seq)<=(+NEW.last_rank,+NEW.last_due,+NEW.last_seq)
+            AND token IS NOT NULL AND seq<>NEW.leased;
+    END;
+    """
+    LEASED = f"""
+    SELECT seq, q.group_id, q.attempts, started FROM {QUEUED} q LEFT JOIN {NOTES} USING(seq)
+    WHERE token GLOB :token ORDER BY seq
+    """
+else:
+    # These releases keep a lease in the row of its message.
+    CLAIMS = f"""
+    CREATE TRIGGER note_claim AFTER UPDATE OF attempts ON {MESSAGES} WHEN NEW.attempts>OLD.attempts
+    BEGIN INSERT INTO claims SELECT NEW.seq, t FROM {STATE}; END;
+    """
+    LEASED = f"""
+    SELECT * FROM {MESSAGES} WHERE locked_by GLOB :token
+    UNION SELECT * FROM {MESSAGES} WHERE seq IN (SELECT seq FROM {FOLLOWING} WHERE is_held AND token GLOB :token)
+    """
 
 
 class Failure(Exception):
@@ -116,7 +136,7 @@ class World:
         self._queue = rqfast.connect(path, **self._options)
         self._db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         self._db.row_factory = sqlite3.Row
-        self._db.executescript(TABLES)
+        self._db.executescript(TABLES + CLAIMS)
 
     def play(self):
         scenario, machine, read = self.scenario, self.machine, self._db.execute

@@ -147,7 +147,7 @@ class CrashMix:
         """Let the handlers turn quick again, but only when the worker has returned what it had claimed ahead."""
         held = queue.groups(state="running", prefix=SHOP, limit=10_000)
         # Suspects keep their leases while they wait for their turn.
-        waiting = "SELECT seq FROM rqfast_5_messages WHERE crashes+(started NOTNULL)>1 AND started IS NOT attempts"
+        waiting = "SELECT seq FROM rqfast_5_notes WHERE crashes+(started NOTNULL)>1 AND started IS NOT attempts+1"
         with closing(sqlite3.connect(self.setup.database, timeout=SECONDS)) as db:
             suspects = {seq for (seq,) in db.execute(waiting)}
         if len({one.head_seq for one in held} - suspects) <= self.options["concurrency"] + self.options.get(

@@ -232,8 +232,8 @@ async def refill(queue, published, seen):
 
 def unhandled(place, seen, condition):
     """Return the group and turn of each message that was claimed, has reached no handler, and meets the condition."""
-    tables = f"{place.table('messages')} JOIN {place.table('groups')} g USING(group_id)"
-    rows = place.sql(f"SELECT group_id, g.turn FROM {tables} WHERE last_claimed_at>0 AND {condition}")
+    tables = f"{place.table('queued')} m JOIN {place.table('groups')} g USING(group_id)"
+    rows = place.sql(f"SELECT group_id, g.turn FROM {tables} WHERE g.last_claimed_at>0 AND {condition}")
     return {(group, turn) for group, turn in rows if int(group[2:]) not in seen}
 
 
@@ -241,7 +241,7 @@ def are_back(place, seen, fence, how):
     if how != "blocked loop":
         return len(place.held()) == 10
     # A blocked loop cannot save outcomes or read replies. A claim on its way may take the same messages again.
-    return len(unhandled(place, seen, f"locked_by NOTNULL AND g.turn={fence}")) < 10
+    return len(unhandled(place, seen, f"m.token NOTNULL AND g.turn={fence}")) < 10
 
 
 @pytest.mark.steady_clock
@@ -284,10 +284,10 @@ def test_held_messages_go_back_when_handlers_turn_slow(place, how):
             async with place.connect() as queue:
                 await until(lambda: has_turned_slow(queue), "the first slow call")
                 await until(lambda: are_back(place, seen, slow_fences[0], how), "the held messages to go back")
-                returned = unhandled(place, seen, "locked_by ISNULL")
+                returned = unhandled(place, seen, "m.token ISNULL")
                 leases = await queue.claim_many(limit=min(len(returned) + 15, 1000))
                 assert {lease.attempts for lease in leases} == {1} and not unhandled(place, seen, "attempts>1")
-                assert returned.isdisjoint(unhandled(place, seen, "locked_by ISNULL"))
+                assert returned.isdisjoint(unhandled(place, seen, "m.token ISNULL"))
         finally:
             worker.stop()
             may_end.set()

@@ -198,7 +198,7 @@ def test_a_plain_handler_that_hangs_is_told_when_its_lease_is_lost(
             await until(lambda: (worker.counts.acked, worker.counts.lost) == (1, 2), "the results of all deliveries")
         assert seen == [1, 2, 3]
         assert sum("cannot claim messages" in one.getMessage() for one in caplog.records) == 1
-        assert warned("Another worker took the message or an operator released it")
+        assert warned("Another worker took its group or an operator released it")
 
     with caplog.at_level(logging.WARNING, "rqfast.worker"):
         try:

@@ -218,7 +218,7 @@ def test_a_last_chance_follows_a_plain_handler_in_the_same_slot(embedded_place):
             async with serving(worker):
                 await until(lambda: seen, "the healthy message")
                 await queue.resume("suspect")
-                attempts = f"SELECT 1 FROM {embedded_place.table('messages')} WHERE attempts=3"
+                attempts = f"SELECT 1 FROM {embedded_place.table('queued')} WHERE attempts=3"
                 await until(lambda: embedded_place.sql(attempts), "the claim of the suspect")
                 await asyncio.sleep(0.05)  # The worker is probably waiting for the slot after this.
                 may_end.set()

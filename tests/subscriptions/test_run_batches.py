@@ -1,4 +1,4 @@
-"""Subscriptions with `batch=` and `run=`, and what the followers of a worker's runs look like from outside."""
+"""Subscriptions with `batch=` and `run=`, and what the later messages of a worker's runs look like from outside."""
 
 from __future__ import annotations
 

@@ -125,7 +125,7 @@ def test_a_message_with_a_slow_handler_no_longer_expires(place):
 
     @worker.subscriber()
     async def handle(event, ctx: Context):
-        await until(lambda: place.sql(f"SELECT 1 FROM {place.table('messages')} WHERE expires IS NULL"), "the start")
+        await until(lambda: place.sql(f"SELECT 1 FROM {place.table('queued')} WHERE expires IS NULL"), "the start")
 
     async def scenario():
         async with place.connect() as queue:
@@ -143,8 +143,8 @@ def test_a_retry_by_an_older_worker_causes_no_warning(place, caplog):
         async with place.connect() as queue:
             await queue.publish_many((group, 1) for group in GROUPS)
             await queue.nack_many(await queue.claim_many(limit=10))
-        # eb4eb64 does not know this column.
-        place.execute(f"UPDATE {place.table('messages')} SET retried=NULL")
+        # An upgrade from eb4eb64 gives this, because that release did not count failures.
+        place.execute(f"UPDATE {place.table('notes')} SET failures=0")
         await burst(place, handler, **capped(9))
 
     run(scenario())

@@ -47,8 +47,9 @@ class Place:
         return table_names(self.queue)[name]
 
     def held(self) -> list[Row]:
-        """Return leased and parked messages, read with plain SQL: (group, locked_by)."""
-        return self.sql(f"SELECT group_id, locked_by FROM {self.table('messages')} WHERE locked_by IS NOT NULL")
+        """Return leased and parked messages, read with plain SQL: (group, token or "parked")."""
+        held = f"{self.table('queued')} WHERE token IS NOT NULL OR parked_until IS NOT NULL"
+        return self.sql(f"SELECT group_id, ifnull(token,'parked') FROM {held} ORDER BY seq")
 
     def close(self) -> None:
         """Drop the queue."""

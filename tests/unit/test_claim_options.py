@@ -40,7 +40,8 @@ def take(*options, lane="lane"):
 
 
 def claim_statements(*requests):
-    return sum(name in ("claim_heads", "lanes_claim_heads", "run_claim") for name in merge(TEXTS, [*requests]).names)
+    readers = ("claim_select", "lanes_claim_heads", "run_claim")
+    return sum(name in readers for name in merge(TEXTS, [*requests]).names)
 
 
 def test_each_option_is_listed():

@@ -160,7 +160,7 @@ def claimed(decode: Callable[[str], Any] = orjson.loads) -> Lease[Any]:
     assert batch is not None
     sent = Sent(batch)
     slots = sent.empty_slots()
-    slots[sent.program.names.index("claim_heads")] = [[*CLAIMED.values()]]
+    slots[sent.program.names.index(sent.claim_rows)] = [[*CLAIMED.values()]]
     slots[-1] = [["[5,null,null,null]", 1000.5, -1]]
     replies = sent.program.replies(slots)
     assert replies is not None
@@ -176,6 +176,7 @@ class Sent:
         # Each has its own texts, because they keep what a client has learned from replies.
         texts = StatementTexts(STATEMENTS, as_json)
         self.batch = batch
+        self.claim_rows = "claim_heads" if as_json else "claim_select"
         self.program = merge(texts, [batch.request(texts, "lane", 5, 300.0, "holder")])
 
     def empty_slots(self) -> list[list[Any]]:
@@ -291,7 +292,7 @@ def test_copy_replace() -> None:
 # -- replies ---------------------------------------------------------------------------------------
 
 
-def full_batch() -> Sent:
+def full_batch(as_json: bool = False) -> Sent:
     """Return a batch with every kind of operation."""
     batcher = Batcher(100, 1 << 20)
     calls: list[Operation] = [settle("a", 1), settle("b", 2), settle("c", 3, NACK), settle("d", 4, DEAD, "why")]
@@ -301,16 +302,16 @@ def full_batch() -> Sent:
         batcher.add(call)
     batch = batcher.next_batch()
     assert batch is not None and len(batch.calls()) == len(calls) and not batcher.waiting()
-    return Sent(batch)
+    return Sent(batch, as_json)
 
 
 def good_slots(sent: Sent) -> list[list[Any]]:
     """Return a valid reply to this batch."""
     slots = sent.empty_slots()
     names = sent.program.names
-    read = names.index("claim_heads")
+    read = names.index(sent.claim_rows)
     slots[read] = [[*(CLAIMED | {"seq": seq, "group_id": f"q{seq}"}).values()] for seq in (20, 21)]
-    slots[names.index("claim_heads", read + 1)] = [[*CLAIMED.values()]]
+    slots[names.index(sent.claim_rows, read + 1)] = [[*CLAIMED.values()]]
     slots[names.index("dedup_seqs")] = [['{"1":12}']]
     slots[-1] = [["[5,30,[1],[]]", 1000.5, 0]]
     return slots
@@ -471,7 +472,7 @@ def test_a_bad_cell_of_the_outcome_is_garbled(place: int, value: Any) -> None:
 def test_a_bad_cell_of_a_lease_is_garbled(field: str, value: Any) -> None:
     sent = full_batch()
     slots = good_slots(sent)
-    slots[sent.program.names.index("claim_heads")][0][list(CLAIMED).index(field)] = value
+    slots[sent.program.names.index(sent.claim_rows)][0][list(CLAIMED).index(field)] = value
     with pytest.raises(RqfastError, match="claimed row"):
         take_in(body_of(slots), sent)
 
@@ -497,9 +498,9 @@ def test_another_number_or_no_row_means_that_it_was_never_applied() -> None:
     assert sent.program.replies(slots) is None
 
 
-@pytest.mark.parametrize("name", sorted(RETURNING & set(full_batch().program.names)))
+@pytest.mark.parametrize("name", sorted(RETURNING & set(full_batch(as_json=True).program.names)))
 def test_rows_that_the_server_kept_are_still_to_be_read(name: str) -> None:
-    sent = full_batch()
+    sent = full_batch(as_json=True)
     slots: list[Any] = good_slots(sent)
     for at, said in enumerate(sent.program.names):
         if said == name:
@@ -511,7 +512,7 @@ def test_a_claim_that_found_nothing_is_whole() -> None:
     sent = full_batch()
     slots = good_slots(sent)
     for at, said in enumerate(sent.program.names):
-        if said == "claim_heads":
+        if said == sent.claim_rows:
             slots[at] = []
     assert sent.program.replies(slots) is not None
 
@@ -519,7 +520,7 @@ def test_a_claim_that_found_nothing_is_whole() -> None:
 def test_rows_that_come_in_any_order_are_sorted() -> None:
     sent = full_batch()
     slots = good_slots(sent)
-    slots[sent.program.names.index("claim_heads")].reverse()
+    slots[sent.program.names.index(sent.claim_rows)].reverse()
     assert sent.program.replies(slots) is not None
     answer(slots, sent)
     leases = [call.future.value for call in sent.batch.calls() if isinstance(call, Claim)]
@@ -529,7 +530,7 @@ def test_rows_that_come_in_any_order_are_sorted() -> None:
 def test_what_is_read_again_are_plain_reads_in_the_slots_of_their_twins() -> None:
     sent = full_batch()
     statements = Statements(None).queue
-    twins = {"claim_heads": "claim_read", "dedup_seqs": "dedup_seqs_again", "outcome": "outcome_again"}
+    twins = {"claim_select": "claim_read", "dedup_seqs": "dedup_seqs_again", "outcome": "outcome_again"}
     reads = {slot: statement[0] for slot, statement in sent.program.reread_statements()}
     expected = {at: statements[twins[name]] for at, name in enumerate(sent.program.names) if name in twins}
     assert reads == expected

@@ -206,18 +206,19 @@ def test_an_extended_lease_lives_longer(history: History) -> None:
     assert history.end().result().passed
 
 
-def test_another_message_may_be_in_work_between_the_end_of_a_lease_and_an_extend_that_came_late(
-    history: History,
-) -> None:
+@pytest.mark.parametrize(("result", "rules"), [(LOST, set()), (DONE, {"two", "fenced"})])
+def test_a_lapsed_lease_is_lost_when_another_message_of_its_group_is_claimed(history, result, rules) -> None:
     filled(history, 2)
     history.settle("dead_letter", history.claim("m1", "w1"))
     second = history.at(1).claim("m2", "w2")
-    history.at(5).call("extend", "w2", took=2.0, settled=[settled(second, DONE)], seconds=5.0)
+    history.at(5).call("extend", "w2", took=2.0, settled=[settled(second, result)], seconds=5.0)
     history.at(5.5).call("redrive", "w1", count=1)
     history.attempts["m1"] = 0
     history.at(6.1).work("m1", "w1")
-    history.at(7.5).settle("ack", second)
-    assert history.end().result().passed
+    history.at(7.5).settle("ack", second, result)
+    if result == LOST:
+        history.work("m2")
+    assert history.end().violated() == rules
 
 
 @pytest.mark.parametrize(("claimed_at", "overlaps"), [(3.2, False), (2.5, True)])
@@ -314,7 +315,7 @@ def test_two_live_leases_of_a_group_are_found(history: History) -> None:
     history.at(1).settle("ack", first)
     history.settle("ack", second)
     checked = history.end().result()
-    assert {"two", "order"} == set(checked.counts)
+    assert {"two", "order", "fenced"} == set(checked.counts)
     [two] = [one for one in checked.violations if one.rule == "two"]
     assert two.calls == (first, second)
 

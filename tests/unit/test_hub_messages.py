@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import json
 import random
 import sqlite3
 from typing import Any
@@ -13,6 +14,7 @@ import pytest
 from rqfast._core import (
     ACK,
     DEAD,
+    NACK,
     Claim,
     ClaimOptions,
     RequestGroup,
@@ -55,7 +57,7 @@ def test_statements_depend_on_the_settlement(kind: int) -> None:
     client.add(Claim("w", 30.0, ClaimOptions(), 1, True))
     batch, request = client.take()
     resolve(queue, client, batch, queue.run(merge(TEXTS, [request]))[0])
-    queue.db.execute("UPDATE rqfast_5_messages SET locked_by=NULL")
+    queue.db.execute("UPDATE rqfast_5_groups SET token='~other:1'")
     settlement = Settlement(client.held[0], kind, "bad") if kind == DEAD else Settlement(client.held[0], kind)
     client.add(Transaction([settlement], [], [("with_statements[0]", ["CREATE TABLE own(n)"])]))
     with pytest.raises(sqlite3.IntegrityError, match="NOT NULL"):
@@ -73,7 +75,7 @@ def test_dedup_ids_with_different_windows_share_no_transaction() -> None:
     group = RequestGroup()
     for lane, window, is_taken in (("a", 300.0, True), ("b", 60.0, False), ("c", 300.0, True)):
         found = fields()
-        found[0], found[12], found[13], found[14] = lane, [[None] * 5 + [lane]], window, []
+        found[0], found[8], found[9], found[10] = lane, [[None] * 5 + [lane]], window, []
         assert group.add(decode_request(found)) == is_taken
 
 
@@ -84,29 +86,29 @@ WRONG = [
     (1, "x"),
     (2, [5]),
     (2, [[["unhashable"], "t", "g"]]),
-    (3, [[1, "t", "g", 1, 0]]),
-    (8, [["g", "event", 1]]),
-    (9, None),
-    (8, [["g", "event", 0, 0, None, None, 7, None]]),
-    (9, [["g"]]),
-    (12, [1, 2, 3]),
-    (14, [[30.0, 0, 1, False, None, "~w:x.1.0", False]]),
-    (14, [[30.0, 0, 10**9, False, None, "~w:lane0.1.0", False]]),
-    (14, [[30.0, 9, 1, False, None, "~w:lane0.1.0", False]]),
-    (14, [[30.0, 0, 1, False, [], "~w:lane0.1.0", False]]),
-    (16, [["name", 5]]),
-    (17, ["x"]),
+    (2, [[1 << 63, "t", "g"]]),
+    (3, [[1, "t", "g"]]),
+    (3, [[1, "t", 5, 1, 0]]),
+    (4, [["g", "event", 1]]),
+    (5, None),
+    (4, [["g", "event", 0, 0, None, None, 7, None]]),
+    (5, [["g"]]),
+    (8, [1, 2, 3]),
+    (10, [[30.0, 0, 1, False, None, "~w:x.1.0", False]]),
+    (10, [[30.0, 0, 10**9, False, None, "~w:lane0.1.0", False]]),
+    (10, [[30.0, 9, 1, False, None, "~w:lane0.1.0", False]]),
+    (10, [[30.0, 0, 1, False, [], "~w:lane0.1.0", False]]),
+    (12, [["name", 5]]),
+    (13, ["x"]),
 ]
 
 
-@pytest.mark.parametrize("seqs", [(0, 1 << 63), (-(1 << 63) - 1, 0), (2, 1)])
-def test_settlements_are_in_a_range_of_seqs(seqs: tuple[int, int]) -> None:
-    found = fields()
-    found[3:7] = [[[1, "token", "g", 1, 0]], [["g"]], 1, 1]
-    decode_request(found)
-    found[5:7] = seqs
-    with pytest.raises(ValueError, match="range"):
-        decode_request(found)
+@pytest.mark.parametrize("seq", [1 << 63, -(1 << 63) - 1])
+def test_a_settlement_with_an_impossible_seq_has_lost_its_lease(seq: int) -> None:
+    queue, found = Queue(), fields()
+    found[3] = [[seq, "token", "g", NACK, 0]]
+    assert queue.run(merge(TEXTS, [decode_request(orjson.loads(json.dumps(found)))]))[0].lost_others == {0}
+    queue.db.close()
 
 
 @pytest.mark.parametrize(("place", "value"), WRONG)

@@ -52,7 +52,7 @@ def test_each_request_gets_its_own_reply(queue: Queue, seed: int) -> None:
             for lease in settled:
                 if choose.random() < 0.2:
                     # Somebody else takes the message first.
-                    queue.db.execute("UPDATE rqfast_5_messages SET locked_by='~other:1' WHERE seq=?", (lease.seq,))
+                    queue.db.execute("UPDATE rqfast_5_groups SET token='~other:1' WHERE leased=?", (lease.seq,))
                 client.add(Settlement(lease, *choose.choice([(ACK,), (ACK,), (NACK,), (DEFER, 3.0), (DEAD, "bad")])))
             for _ in range(choose.randint(0, 2) if calls or settled else 1):
                 client.add(
@@ -88,7 +88,7 @@ def test_a_message_depends_on_its_own_ack(queue: Queue) -> None:
     batch, request = first.take()
     resolve(queue, first, batch, queue.run(merge(TEXTS, [request]))[0])
     one, other = first.held
-    queue.db.execute("UPDATE rqfast_5_messages SET locked_by=NULL WHERE seq=?", (other.seq,))
+    queue.db.execute("UPDATE rqfast_5_groups SET token='~other:1' WHERE leased=?", (other.seq,))
     for client, lease in ((first, one), (second, other)):
         client.add(Transaction([Settlement(lease, ACK)], [make_publish("next", lease.event)], []))
     taken = [first.take(), second.take()]

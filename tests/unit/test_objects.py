@@ -31,8 +31,6 @@ def file(tmp_path: Path) -> str:
     """A queue that uses every feature."""
     with rqfast.connect(tmp_path / "q.db", queue="orders", clock=lambda: WRITTEN_AT) as queue:
         fill(queue)
-    # With the history on, no claim leaves such a row.
-    execute(str(tmp_path / "q.db"), "INSERT INTO rqfast_5_orders_followers VALUES(999,'run','~w:1+2',1,0,'[1000]')")
     return str(tmp_path / "q.db")
 
 
@@ -55,7 +53,7 @@ def test_all_that_a_queue_creates_is_listed_and_dropped(file: str) -> None:
 def test_each_trigger_is_checked_and_repaired(file: str, damage: str) -> None:
     before = stored(file)
     triggers = [name for name, text in before.items() if text.startswith("CREATE TRIGGER")]
-    assert {name.split("_")[3] for name in triggers} >= {"limit", "history", "steps", "followers"}
+    assert {name.split("_")[3] for name in triggers} >= {"limit", "history", "steps", "message", "interrupted"}
     for name in triggers:
         execute(file, f"DROP TRIGGER {name}")
         assert f"{name} is missing" in call("schema", "check", "--url", file).out

@@ -134,7 +134,7 @@ def test_a_status_that_rqlite_did_not_send_refuses_nothing(status: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["no such table: messages", "no such index: rqfast_5_m_head", "no such column: rank", "no such view: v"]
+    "text", ["no such table: messages", "no such index: rqfast_5_g_ready", "no such column: rank", "no such view: v"]
 )
 def test_tables_that_are_gone_never_pass_for_success(text: str) -> None:
     result = classify(200, {"results": [{}, {"error": text}]})

@@ -10,10 +10,11 @@ from typing import Any
 import orjson
 import pytest
 
-from rqfast._core import STATEMENTS, for_prefix
+from rqfast._core import DEAD, DEFER, EXTEND, NACK, STATEMENTS, for_prefix
 from rqfast.backends.rqlite.http.replies import RETURNING
 from rqfast.errors import ConfigError
 from rqfast.sql import Statements, harel, registry
+from rqfast.sql.loader import FILES
 from rqfast.sql.names import check_queue, queue_of, quote, table_names
 from rqfast.sql.objects import numbered
 
@@ -24,8 +25,9 @@ MOST_BYTES = 1023
 # Plain reads, which are never in the log.
 LOOKS = ("look", "look_high", "look_list", "look_prefix", "look_indexed", "look_indexed_high")
 LONG_READS = (
-    *LOOKS, "stats_ready", "stats_waiting", "find", "find_seq", "groups_oldest", "groups_depth", "groups_attempts",
-    "groups_name", "groups_blocked", "groups_unserved_in", "groups_held_up", "groups_left_list", "groups_left_prefix",
+    *LOOKS, "stats_ready", "stats_waiting", "find", "find_seq",
+    *(f"groups_{some}_{order}" for some in ("all", "running", "retrying", "paused") for order in ("sorted", "by_name")),
+    "groups_unserved_in", "groups_held_up", "groups_left_list", "groups_left_prefix",
     "stats_parts_high", "stats_ready_in_pause", "stats_waiting_in_pause", "stats_paused",
 )  # fmt: skip
 # Reads the wall clock of the node that answers, and is never in the log either.
@@ -100,7 +102,7 @@ def test_a_statement_is_short() -> None:
     for name, text in ALL:
         if name in LONG_READS and len(text.encode()) > MOST_BYTES:
             assert text.startswith(("SELECT ", "WITH ")), "only what is never in the log may be longer"
-        elif " INSTEAD OF " not in text or name not in Statements(None).schema:  # Those are sent only once.
+        elif name not in FILES.blocks("schema_views.sql"):  # Those are sent only once.
             assert len(text.encode()) <= MOST_BYTES, name
 
 
@@ -147,6 +149,7 @@ def test_rows_of_a_read_are_never_asked_of_a_write(queue: str | None) -> None:
     assert set(everything) >= RETURNING - {"table_outcome"}
     reads = {name for name in STATEMENTS if everything[name].startswith("SELECT ")}
     assert reads == {
+        "claim_select",
         "claim_read",
         "claim_read_bare",
         "run_read",
@@ -154,7 +157,6 @@ def test_rows_of_a_read_are_never_asked_of_a_write(queue: str | None) -> None:
         "dedup_seqs_again",
         "outcome_again",
         "single_held",
-        "single_claimed",
         "single_outcome",
     }
 
@@ -219,7 +221,8 @@ def database(queue: str | None, rows: int | None, keys: bool = True) -> tuple[sq
     db.execute(statements.queue["lane_open"], ('["lane"]', 0.0))
     fill(db, statements, "g", rows or 0)
     if not keys:
-        db.execute(f"UPDATE {quote(statements.names['messages'])} SET key=NULL, expires=NULL")
+        db.execute(f"UPDATE {quote(statements.names['places'])} SET key=NULL")
+        db.execute(f"UPDATE {quote(statements.names['notes'])} SET expires=NULL, parked_until=NULL")
         db.execute(f"UPDATE {quote(statements.names['dead'])} SET key=NULL")
     if rows is not None:
         db.execute("ANALYZE")
@@ -231,14 +234,18 @@ def fill(db: sqlite3.Connection, statements: Statements, prefix: str, rows: int)
     name = {short: quote(real) for short, real in statements.names.items()}
     numbers = range(1, rows + 1)
     db.execute("BEGIN")
-    db.executemany(
-        f"INSERT INTO {name['messages']}(group_id,event,locked_by,lock_expiry,key,expires) VALUES(?,'1',?,5.0,?,?)",
-        ((f"{prefix}{i}", f"~w:{i}" if i % 2 else None, f"{i}", 9.0 + i) for i in numbers),
-    )
-    db.executemany(
-        f"INSERT INTO {name['groups']}(group_id,priority,ready_at,turn) VALUES(?,?,?,?)",
-        ((f"{prefix}{i}", i % 5, i % 2 * (5.0 + i % 3), i) for i in numbers),
-    )
+    for i in numbers:
+        group = f"{prefix}{i}"
+        seq = db.execute(f"INSERT INTO {name['messages']}(group_id,event,key) VALUES(?,'1',?)", (group, i)).lastrowid
+        db.execute(
+            f"INSERT INTO {name['notes']}(seq,group_id,expires,parked_until) VALUES(?,?,?,-1)", (seq, group, 9 + i)
+        )
+        lease = (f"~w:{i}", 5.0, seq) if i % 2 else (None, None, None)
+        db.execute(
+            f"INSERT INTO {name['groups']}(group_id,priority,ready_at,turn,head,head_due,token,lease_end,leased) "
+            "VALUES(?,?,?,?,?,0,?,?,?)",
+            (group, i % 5, i % 2 * (5.0 + i % 3), i, seq, *lease),
+        )
     db.executemany(
         f"INSERT INTO {name['dedup']}(id,seq,until) VALUES(?,?,?)", ((f"{prefix}{i}", i, 9.0 + i) for i in numbers)
     )
@@ -269,7 +276,7 @@ def reads_all(statements: Statements, text: str, detail: str) -> bool:
     if match is None:
         return False
     called = match[1]
-    grow = [statements.names[table] for table in ("messages", "groups", "dead", "dedup")]
+    grow = [statements.names[table] for table in ("messages", "places", "notes", "groups", "dead", "dedup")]
     is_one = called in grow or any(re.search(rf'"{name}" (AS )?{called}\b', text) for name in grow)
     is_one = is_one or (len(called) == 1 and called in "gk" and "VIEW" not in text and "json_each" not in detail)
     if not is_one:
@@ -282,14 +289,11 @@ def reads_all(statements: Statements, text: str, detail: str) -> bool:
     return "(rowid>?)" in detail or "(rowid<?)" in detail
 
 
-# After ANALYZE of a table with one row, the planner always scans that table.
-# Therefore statistics are removed as well (tests/contract/test_statistics.py).
-ONE_ROW = {"dead_insert", "settle_apply", "run_ack_verdict"}
 # These run again after a lost reply. They scan only the leased messages, not the queue.
 READ_AGAIN = {"claim_read", "claim_read_bare", "run_read", "run_read_bare"}
 
 # These sort only the messages of a run, or the request's own rows.
-SORT_A_RUN = {"run_ack_verdict", "run_rest", "publish_waiting", "claim_surplus", "claim_surplus_refund"}
+SORT_A_RUN = {"publish_waiting", "claim_surplus", "claim_surplus_refund"}
 # These sort only the groups that they name.
 SORT_NAMED = {"stored_claim_list", "stored_claim_prefix", "claim_list", "claim_prefix", "look_list", "look_prefix"}
 # These sort only groups that they find by id, one for each limit around the prefix.
@@ -306,10 +310,7 @@ def test_a_plan_reads_no_whole_table_and_sorts_nothing(queue: str | None, rows: 
     db, statements = database(queue, rows, keys)
     names = {name for name in statements.queue if name.startswith(HOT)} - READ_AGAIN
     texts = {name: for_prefix(statements.queue[name], '["g"]') for name in names}
-    bad = bad_plans(db, statements, texts, SORT_A_RUN | SORT_NAMED)
-    if rows == 1:
-        bad = {name: found for name, found in bad.items() if name not in ONE_ROW}
-    assert not bad
+    assert not bad_plans(db, statements, texts, SORT_A_RUN | SORT_NAMED)
     db.close()
 
 
@@ -329,13 +330,13 @@ def bad_plans(
 # Some statements sort, but only the rows of their step.
 BY_SEQ = {
     "purge_queue_step", "purge_queue_count", "purge_queue", "redrive_pick_all", "redrive_pick_seqs", "redrive_insert",
-    "redrive_groups", "redrive_ready", "redrive_delete", "drop_count", "drop", "purge_queue_forget", "drop_forget",
+    "redrive_notes", "redrive_groups", "redrive_delete", "drop_count", "drop", "purge_queue_forget", "drop_forget",
     "drop_steps", "find_seq", "find_dead_seq",
 }  # fmt: skip
-BY_RANGE = BY_SEQ - {"redrive_pick_all", "redrive_insert", "redrive_groups", "redrive_ready"}
+BY_RANGE = BY_SEQ - {"redrive_pick_all", "redrive_insert", "redrive_notes", "redrive_groups"}
 SORT_A_STEP = {
-    "purge_group_last", "purge_queue_count", "cancel_count", "redrive_groups", "find", "find_seq", "history_key",
-    "workers", "timer_groups", "timer_publish", "timer_step", "schedules_due", "replay_groups",
+    "purge_group_count", "purge_queue_count", "cancel_count", "redrive_groups", "find", "find_seq", "history_key",
+    "workers", "timer_groups", "timer_publish", "timer_expiry", "timer_step", "schedules_due", "replay_groups",
 }  # fmt: skip
 WALK = ("stats", "groups")
 
@@ -384,28 +385,33 @@ def work(rows: int | None, more: int) -> dict[str, int]:
     """Count the steps of SQLite's VM, in tens, for each statement. `more` groups are added after ANALYZE."""
     db, statements = database(None, rows)
     fill(db, statements, "h", more)
-    nacks = orjson.dumps([[1, "~w:1", "h1", 1, 0.0]]).decode()
     groups = '{"h4":0}'
 
     def lease(number: int) -> tuple[int, str, str]:
         return (rows or 0) + number, f"~w:{number}", f"h{number}"
 
+    def settlement(number: int, action: int, argument: object) -> str:
+        return orjson.dumps([[*lease(number), action, argument]]).decode()
+
+    db.execute("DELETE FROM rqfast_5_dead WHERE seq=?", lease(11)[:1])
+    nacks = settlement(13, DEFER, 1.0)
     program: list[tuple[str, tuple[object, ...]]] = [
         ("ack_verdict", ("[1]", "lane", '{"~w:1":{"1":"h1"}}')),
         ("ack_delete", ("[1]", "lane")),
         ("settle_verdict", (nacks, "lane")),
-        ("dead_insert", (nacks, "lane")),
-        ("dead_delete", (nacks, "lane")),
-        ("settle_apply", (nacks, "lane", 1, 1)),
-        ("groups_ready", (groups,)),
+        ("settle_back", (nacks, "lane")),
+        ("settle_extend", (settlement(9, EXTEND, 5.0), "lane")),
+        ("settle_dead", (settlement(11, DEAD, ["reason", None]), "lane")),
+        ("groups_free", (groups,)),
+        ("publish_ready", (groups,)),
         ("groups_drain", ()),
         ("publish_plain", ('{"h4":"1"}',)),
         ("publish_groups", (groups,)),
         ("wake_due", (300,)),
-        ("claim_any", (1, 4.5)),
+        ("claim_any", (1, 4.5, None, 0, "~x:1")),
         ("claim_heads", ("~x:1", 4.5)),
-        ("claim_1", (1, 4.5)),
-        ("claim_4", (1, 4.5)),
+        ("claim_select", ("~x:1", 4.5)),
+        ("claim_high", (1, 4.5, None, 1, "~x:4")),
         ("outcome", ("lane",)),
         ("outcome_high", ("lane",)),
         ("look", (1.0, 0)),
@@ -439,7 +445,7 @@ def count_steps(db: sqlite3.Connection, program: list[tuple[str, str, tuple[obje
     return taken
 
 
-@pytest.mark.parametrize("rows", [None, 0, 2, 3, 50, 200])
+@pytest.mark.parametrize("rows", [None, 0, 1, 2, 3, 50, 200])
 def test_the_work_of_a_run_does_not_grow_with_its_group(rows: int | None) -> None:
     few, many = run_work(rows, 200), run_work(rows, 4000)
     grown = {name: (few[name], many[name]) for name in few if many[name] > few[name] + 300}
@@ -452,54 +458,50 @@ def test_settlements_do_not_read_the_messages_between_them(rows: int | None) -> 
         db, statements = database(None, rows)
         fill(db, statements, "h", count)
         nacks = orjson.dumps([[seq, "~w:1", "h1", 1, 0.0] for seq in (1, count)]).decode()
-        taken = count_steps(db, [("nacks", statements.queue["settle_apply"], (nacks, "lane", 1, count))])
+        taken = count_steps(db, [("nacks", statements.queue["settle_back"], (nacks, "lane"))])
         db.close()
         return taken["nacks"]
 
     assert steps(2000) <= steps(200) + 10
 
 
+ACKS_OF_A_RUN = ("run_ack_delete", "run_ack_order", "ack_delete")
+
+
 def run_work(rows: int | None, count: int) -> dict[str, int]:
     """Do the same for a run of 20 in a group of `count` messages, all due at once."""
     db, statements = database(None, rows)
-    db.execute("INSERT INTO rqfast_5_groups(group_id,turn) VALUES('hot',-5)")
     db.execute("BEGIN")
     db.executemany("INSERT INTO rqfast_5_messages(group_id,event,published_at) VALUES('hot','1',0)", [()] * count)
     db.execute("COMMIT")
     first = db.execute("SELECT min(seq) FROM rqfast_5_messages WHERE group_id='hot'").fetchone()[0]
+    db.execute("INSERT INTO rqfast_5_groups(group_id,turn,head,head_due) VALUES('hot',-5,?,0)", (first,))
     token = "~w:x.1.0+"
     db.execute(statements.queue["clock_step"], (0.0, 2, 0.0))
-    db.execute(statements.queue["claim_any"], (1, 30.0))
+    db.execute(statements.queue["claim_any"], (1, 30.0, None, 0, token))
     turn = db.execute("SELECT turn FROM rqfast_5_groups WHERE group_id='hot'").fetchone()[0]
 
     seqs = {str(seq): "hot" for seq in range(first, first + 20)}
     in_order = str(list(map(int, seqs)))
 
     def listed(*more: object) -> str:
-        return orjson.dumps([[seq, f"{token}{turn}", "hot", *more, turn] for seq in range(first, first + 20)]).decode()
+        return orjson.dumps([[int(seq), f"{token}{turn}", "hot", *more] for seq in list(seqs)[1:]]).decode()
 
     program: list[tuple[str, tuple[object, ...]]] = [
-        ("run_start", (token, 30.0, 0)),
-        ("run_pick", (token, 20, 0, 20, 1 << 20)),
-        ("run_claim", (token,)),
-        ("run_claim_leases", (token, 0)),
+        ("run_pick", (token, 30.0, None, 20, 1 << 20)),
+        ("run_claim", (token, 30.0)),
         ("run_read", (token,)),
-        ("run_ordered_verdict", (in_order, "lane", f'{{"{token}{turn}":{in_order}}}')),
-        ("run_leases", (f'["{token}{turn}"]',)),
-        ("ack_verdict", (in_order, "lane", orjson.dumps({f"{token}{turn}": seqs}).decode())),
-        ("run_acks", (listed(), "lane")),
-        ("run_ack_verdict", (listed(), "lane")),
-        ("settle_verdict", (listed(4, 5.0), "lane")),
-        ("run_settle_verdict", (listed(4, 5.0), "lane")),
-        ("run_extend", (listed(4, 5.0), "lane")),
-        ("run_rest", (listed(1, 0.0), "lane")),
+        ("run_ack_verdict", (in_order, "lane", orjson.dumps({f"{token}{turn}": seqs}).decode(), 0)),
+        ("settle_verdict", (listed(EXTEND, 5.0), "lane")),
+        ("settle_extend", (listed(EXTEND, 5.0), "lane")),
+        ("run_cut", (listed(NACK, 0.0), "lane")),
+        ("settle_back", (listed(NACK, 0.0), "lane")),
+        ("run_advance", ('{"hot":0}',)),
     ]
     taken = count_steps(db, [(name, statements.queue[name], parameters) for name, parameters in program])
-    left = db.execute(
-        "SELECT count(*), sum(locked_by IS NOT NULL) FROM rqfast_5_messages WHERE group_id='hot'"
-    ).fetchone()
+    left = db.execute("SELECT count(*), count(token) FROM rqfast_5_queued WHERE group_id='hot'").fetchone()
     assert left == (count, 1), "the run was claimed, and all but its first message given back"
-    taken |= count_steps(db, [("ack_delete", statements.queue["ack_delete"], (in_order, "lane"))])
+    taken |= count_steps(db, [(name, statements.queue[name], (in_order, "lane")) for name in ACKS_OF_A_RUN])
     assert db.execute("SELECT count(*) FROM rqfast_5_messages WHERE group_id='hot'").fetchone() == (count - 20,)
     db.close()
     return taken

@@ -39,7 +39,7 @@ def render(body: str, top: str = "") -> str:
         ("f(\n    a\n    ,b\n) c", "f(a,b) c"),
         ("-- It's first.\nf(  -- It's {no} :code.\n    -- Nor \"this.\n    'a'\n)", "f('a')"),
         ("'--', 'it''s -- :a', \"--\"  -- Gone.", "'--', 'it''s -- :a', \"--\""),
-        ("{PARK} {PARKED} {messages}", "2 '__parked__' {messages}"),
+        ("{PARK} {SEPARATOR} {messages}", "2 char(30, 29) {messages}"),
         ("value->>{publish.key} '$[{pair.right}]'", "value->>7 '$[1]'"),
         ("{twice(\n    f({twice({pair.left})})\n)}", "f(0+0)+f(0+0)"),
         ("-- parameters: a, _, ab\n:ab :a ':a' a", "?3 ?1 ':a' a"),
@@ -119,7 +119,7 @@ def test_each_fragment_and_row_is_used() -> None:
 
 def test_an_operation_lists_statements_that_exist() -> None:
     statements = Statements(None)
-    assert statements.operations["release"] == ("operate_followers", "release_count", "release", "operate_ready")
+    assert statements.operations["release"] == ("release_count", "release_parked", "release", "operate_ready")
     for operation, names in statements.operations.items():
         assert names and set(names) <= set(statements.operate | statements.queue), operation
 
@@ -127,7 +127,7 @@ def test_an_operation_lists_statements_that_exist() -> None:
 def test_the_core_and_the_sql_have_the_same_fields() -> None:
     fields = FILES.blocks("", "fragment")["fields"].text
     assert tuple(re.findall(r'\{x\}"?(\w+)', fields)) == FIELDS
-    assert ROWS["ack"][:3] == ROWS["settle"][:3] == ROWS["lease"]
+    assert ROWS["settle"][:3] == ROWS["lease"]
 
 
 # -- the command -----------------------------------------------------------------------------------
@@ -144,7 +144,7 @@ def test_the_command_prints_text_size_and_plan(capsys: pytest.CaptureFixture[str
 def test_the_command_explains_each_statement_that_it_lists(capsys: pytest.CaptureFixture[str]) -> None:
     main([])
     names = [line.split()[1] for line in capsys.readouterr().out.splitlines()]
-    assert {"settle_apply", "worker_seen", "m_head"} <= set(names)
+    assert {"settle_back", "worker_seen", "p_key"} <= set(names)
     main(names)
     assert [one for one in capsys.readouterr().out.split("\n\n") if "-- no plan" in one] == []
 

@@ -97,7 +97,7 @@ def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_the_command(path: Path) -> None:
     done = call("verify", "--url", str(path))
     assert (done.status, done.err) == (0, "")
-    assert done.out == "Found no problem in 38 checks. Checked: the default queue, queue orders.\n"
+    assert done.out == "Found no problem in 46 checks. Checked: the default queue, queue orders.\n"
     with closing(sqlite3.connect(path, isolation_level=None)) as file:
         file.execute("DELETE FROM rqfast_5_groups WHERE group_id='g3'")
     done = call("verify", "--url", str(path))
@@ -139,7 +139,7 @@ def test_it_cannot_be_told(tmp_path: Path, path: Path, arguments: tuple[str, ...
 def test_a_damaged_file(path: Path) -> None:
     with closing(sqlite3.connect(path)) as file:
         file.execute("PRAGMA wal_checkpoint(TRUNCATE)")
-        [[root]] = file.execute("SELECT rootpage FROM sqlite_master WHERE name='rqfast_5_orders_m_head'").fetchall()
+        [[root]] = file.execute("SELECT rootpage FROM sqlite_master WHERE name='rqfast_5_orders_places'").fetchall()
         [[size]] = file.execute("PRAGMA page_size").fetchall()
     with path.open("r+b") as file_bytes:
         file_bytes.seek((root - 1) * size)

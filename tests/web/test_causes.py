@@ -81,7 +81,8 @@ def test_a_group_names_the_causes_in_the_whole_queue(browse, queue):
 
 def test_the_overview_warns_only_if_it_sees_no_work(browse, queue, url):
     with closing(sqlite3.connect(url)) as db, db:
-        db.execute(f"UPDATE {Statements(None).names['messages']} SET due=due-600")
+        for table, column in (("messages", "due"), ("places", "due"), ("notes", "due"), ("groups", "head_due")):
+            db.execute(f"UPDATE {Statements(None).names[table]} SET {column}={column}-600")
     assert '<p class="warning">' not in browse().get("/").text  # A loop of claims holds a message.
     queue.release("running")
     assert "and none is running" in browse().get("/").text

@@ -465,44 +465,13 @@ cdef class Batch:
                 call.position = len(request.acked)
                 request.acked.append(call.lease)
                 request.acks_runs = request.acks_runs or call.lease._run_id != 0
-            if request.acks_runs:
-                self._sort_run_acks(request)
+            request.runs_in_order = request.acks_runs and _begin_their_runs(request.acked)
         if self.others:
-            request.other_count = len(self.others)
-            request.low, request.high = _min_seq(self.others), _max_seq(self.others)
             for call in self.others:
                 call.position = len(rows)
-                rows.append((call.lease.seq, call.lease._sent_token(), call.lease.group_id, call.op, call._argument()))
-                if call.lease._run_id:
-                    request.settles_runs = True
-                    request.touched_runs.append(call.lease.token)
-                    rows[-1] += (call.lease._run_id,)
-                request.buries = request.buries or call.op == OP_DEAD
-                request.refunds = request.refunds or _is_unused(rows[-1])
-                request.defers = request.defers or call.op == OP_DEFER
-            request.others = _json(rows)
+                rows.append((*_lease_fields(call.lease), call.op, call._argument()))
+            request._set_others(rows)
         request.settled_groups = _groups_of(self.acks + self.others)
-        return 0
-
-    cdef int _sort_run_acks(self, Request request) except -1:
-        # Find the runs that are acknowledged from their head on, in order. The database need not check their order.
-        cdef Settlement call
-        cdef Lease lease
-        cdef dict runs = {}
-        cdef list leases = None
-        token = None
-        for call in self.acks:
-            if call.lease._run_id:
-                if call.lease.token is not token:
-                    token = call.lease.token
-                    leases = runs.setdefault(token, [])
-                leases.append(call.lease)
-        for token, leases in runs.items():
-            is_ordered = _begins_run(leases)
-            if is_ordered:
-                request.ordered_runs[token] = [lease.seq for lease in leases]
-            is_whole = is_ordered and len(leases) == (<Lease>leases[0])._term.length
-            (request.whole_runs if is_whole else request.touched_runs).append(token)
         return 0
 
     cdef int _add_publishes(self, Request request, double window) except -1:
@@ -727,15 +696,16 @@ cdef tuple _full_row(Publish call):
     return row + (call.if_waiting, call.expires or None) if call.if_waiting or call.expires else row
 
 
-cdef bint _begins_run(list leases) except -1:
-    # Return True if these leases are the first ones of their run, in order. A lease that was made by hand or unpickled does not
+cdef bint _begin_their_runs(list leases) except -1:
+    # Return True if the leases of each run are its first ones, in order. A lease that was made by hand or unpickled does not
     # know its place, so the database must check its order.
     cdef Lease lease
-    cdef Py_ssize_t place = 0
+    cdef dict places = {}
     for lease in leases:
-        if lease._term is None or lease._place != place:
-            return False
-        place += 1
+        if lease._run_id:
+            if lease._term is None or lease._place != places.get(lease.token, 0):
+                return False
+            places[lease.token] = lease._place + 1
     return True
 
 
@@ -753,14 +723,6 @@ cdef object _copy(object error):
 
 cdef str _json(object rows):
     return (<bytes>_dumps(rows)).decode()
-
-
-cdef object _min_seq(list calls):
-    return min([(<Settlement>call).lease.seq for call in calls])
-
-
-cdef object _max_seq(list calls):
-    return max([(<Settlement>call).lease.seq for call in calls])
 
 
 def _claim_order_key(row):

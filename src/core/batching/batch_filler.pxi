@@ -98,8 +98,8 @@ cdef class BatchFiller:
             return self.batch.rows < self.max_new_rows and self._fits(1, (<Publish>call).size)
         if call.kind == IS_TRANSACTION:
             return self._fits(len(call), (<Transaction>call).size)
-        # Start on the settlements of a run only if all of them fit. A run that is acknowledged in two requests costs several
-        # times as much, because each message then needs its own lease (sql/queue/followers.sql).
+        # Start on the settlements of a run only if all of them fit. A run that is acknowledged in two requests costs more,
+        # because the database must then test each message of the second (sql/queue/runs.sql).
         cdef Py_ssize_t count = _run_length(items, at)
         return self._fits(count, count * call._size())
 

@@ -107,11 +107,6 @@ cdef class Lease:
     cdef double _expiry(self):
         return self._expires_at if self._term is None else self._term.ends_at
 
-    cdef str _sent_token(self):
-        # A parked message has PARKED in place of a token. A lease that was made by hand with that text would match it, and
-        # could settle it. So send the empty token, which owns nothing.
-        return "" if self.token == PARKED else self.token
-
     cdef int _extend(self, double ends_at) except -1:
         self._expires_at = ends_at
         if self._term is not None:
@@ -325,7 +320,7 @@ def _seq_of(Lease lease not None, /):
 
 cdef list _runs_from_rows(list rows, str claim_token, bint is_workers, object decode, object clock):
     # Return the leases of runs. `rows` must be sorted by group, and in claim order within each. The tokens are computed here,
-    # and must equal those that run_start in sql/queue/followers.sql has stored.
+    # and must equal those that run_pick in sql/queue/runs.sql has stored.
     cdef Lease lease = None
     cdef SharedExpiry term
     cdef list leases = [], row

@@ -33,7 +33,7 @@ cdef list _bound_messages(list calls):
 
 
 cdef list _take_large_events(list rows):
-    # Replace rows with large events by rows with empty ones. Return the pairs for each publish_bound_events.
+    # Replace rows with large events by rows with empty ones. Return the pairs for each publish_bound_rows.
     cdef Py_ssize_t at, size = 0
     cdef list values = []
     for at in range(len(rows)):
@@ -43,8 +43,10 @@ cdef list _take_large_events(list rows):
             size += len(<str>event)
     if not _is_worth_binding(size, len(values) // 2):
         return []
-    for at in values[::2]:
+    for pair in range(0, len(values), 2):
+        at = values[pair]
         rows[at] = _with_field(rows[at], PUBLISHED_EVENT, "")
+        values[pair] = _json((at, rows[at]))
     return _in_statements(values)
 
 

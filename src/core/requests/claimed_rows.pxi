@@ -15,8 +15,7 @@ cdef list _json_list(object text, Py_ssize_t length, str what):
 
 
 cdef list _lease_row(list small, object event, object published_at, object lock_expiry):
-    # Return a row in the order of wire.pxi. `small` has the values of the fragment small_fields (sql/queue/claim.sql), then the
-    # priority and the turn.
+    # Return a row in the order of wire.pxi. `small` has the values of the fragment head_json (sql/queue/claim.sql).
     seq, group, rank, headers, key, attempts, expires, priority, turn = small
     return [seq, group, event, rank, headers, published_at, key, attempts, lock_expiry, priority, turn, expires]
 
@@ -79,17 +78,17 @@ cdef list _unpacked_runs(list rows, object lock_expiry):
             _check_run_row(row)
             found.append(row)
             continue
-        small, event, published_at, followers = <list>row
+        small, event, published_at, rest = <list>row
         head = _lease_row(_json_list(small, SMALL_FIELDS, "a claimed row"), event, published_at, lock_expiry)
         head.append(0)
         _check_run_row(head)
         found.append(head)
-        if followers is not None:
-            _add_followers(found, head, followers)
+        if rest is not None:
+            _add_rest_of_run(found, head, rest)
     return found
 
 
-cdef int _add_followers(list rows, list head, object text) except -1:
+cdef int _add_rest_of_run(list rows, list head, object text) except -1:
     cdef list row, parts
     group, lock_expiry, priority, turn = head[GROUP_ID], head[LOCK_EXPIRY], head[PRIORITY], head[TURN]
     try:
@@ -101,12 +100,12 @@ cdef int _add_followers(list rows, list head, object text) except -1:
             _check_run_row(row)
             rows.append(row)
     except (ValueError, TypeError) as error:
-        raise MalformedReply(f"the followers of a run: {error}") from None
+        raise MalformedReply(f"the rest of a run: {error}") from None
     return 0
 
 
 cdef list _taken_lease(list fields, object lock_expiry):
-    # Return a row like that of `_lease_row`, from the JSON list of the view `taken` or `granted` (sql/schema.sql).
+    # Return a row like that of `_lease_row`, from the JSON list of the view stored_head or lone_head.
     *small, event, seconds, rest = fields
     return _lease_row(small, event, _exact_time(seconds, rest), lock_expiry)
 

@@ -44,10 +44,10 @@ cdef Publish _plain_publish(group, event):
 
 cdef Lease _acked_lease(row):
     cdef Lease lease = _new_lease()
-    seq, token, group, turn = row[LEASE_SEQ], row[LEASE_TOKEN], row[LEASE_GROUP], row[ACK_TURN] if len(row) > ACK_TURN else 0
-    if not (_fits(seq, LLONG_MAX) and _fits(turn, LLONG_MAX) and type(token) is str and type(group) is str):
+    seq, token, group = row
+    if not (_fits(seq, LLONG_MAX) and type(token) is str and type(group) is str):
         raise ValueError("the rows of the acks are not what they should be")
-    lease.seq, lease.token, lease.group_id, lease._run_id = seq, token, group, turn
+    lease.seq, lease.token, lease.group_id = seq, token, group
     return lease
 
 
@@ -59,15 +59,13 @@ def encode_request(Request request not None):
     """
     cdef ClaimSet one
     cdef Publish call
-    settled = None if request.settled_groups is None else [(group,) for group in request.settled_groups]
     groups = list(request.priorities.items()) if request.priorities else None
     publishes = request.publishes
     if request.plain_publishes:
         publishes = [(call.group, call.text) for call in request.plain_publishes]
     return _dumps([
         request.lane, request.number,
-        request.acked and _ack_rows(request.acked), _raw(request.others), settled, request.low, request.high,
-        [request.acks_runs, request.settles_runs, request.buries, request.defers],
+        request.acked and _ack_rows(request.acked), _raw(request.others),
         publishes, groups, request.has_options, request.has_dependents,
         _raw(request.dedup_ids), request.window,
         [_claim_fields(one) for one in request.claims],
@@ -86,28 +84,25 @@ def decode_request(list fields not None):
     cdef Request request
     cdef list acks, others, publishes, groups, ids, claims
     cdef ClaimSet one
-    (lane, number, acks, others, settled, low, high, flags, publishes, groups, has_options, has_dependents, ids, window,
+    (lane, number, acks, others, publishes, groups, has_options, has_dependents, ids, window,
      claims, tidy, after_claims, needed_acks, needed_others, new_ids) = fields
     request = Request(lane, number)
     if "\0" in request.lane:
         # SQLite would end the name there, and it could be the lane of another client.
         raise ValueError("the name of the lane has a NUL character")
-    request.settled_seqs = {row[LEASE_SEQ] for row in (acks or []) + (others or [])}
+    settled = (acks or []) + (others or [])
+    request.settled_seqs = {row[LEASE_SEQ] for row in settled}
+    request.settled_groups = list({row[LEASE_GROUP]: 0 for row in settled})
     request.acked, request.ack_count = acks and [_acked_lease(row) for row in acks], len(acks or ())
-    request.others, request.other_count = _text(others), len(others or ())
-    request.settled_groups = None if settled is None else list({row[0]: 0 for row in settled})
-    request.low, request.high = low, high
-    request.acks_runs, request.settles_runs, request.buries, request.defers = flags
-    request.touched_runs = [row[LEASE_TOKEN] for row in (acks or []) + (others or []) if _run_id_of(row[LEASE_TOKEN])]
-    request.refunds = any([_is_unused(row) for row in others or ()])
+    request.acks_runs = any([_run_id_of(row[LEASE_TOKEN]) for row in acks or ()])
+    if others:
+        request._set_others(others)
     request.publish_count = len(publishes or ())
     request.priorities = dict(groups or ())
-    if any([type(group) is not str for group in (*request.priorities, *(request.settled_groups or ()))]):
+    if any([type(group) is not str for group in (*request.priorities, *request.settled_groups)]):
         raise ValueError("the groups are not what they should be")
     request.has_options, request.has_dependents = has_options, has_dependents
     request.dedup_ids, request.window = _text(ids), window
-    if request.other_count and not (type(low) is int and type(high) is int and -(1 << 63) <= low <= high < (1 << 63)):
-        raise ValueError("the range of the settlements is not what it should be")
     for row in publishes or ():
         is_long = request.has_options and len(row) == LONG_ROW
         if (not is_long and len(row) != (FULL_ROW if request.has_options else PLAIN_ROW)

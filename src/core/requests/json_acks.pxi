@@ -1,6 +1,4 @@
 # Writes the parameters of the statements for acks (sql/queue/settle.sql).
-#
-# In a list of leases, None keeps the position of an ack that other statements apply.
 
 
 cdef object _seqs_of(list leases, bint nested):
@@ -9,10 +7,7 @@ cdef object _seqs_of(list leases, bint nested):
     cdef Lease lease
     seqs.add(c'[')
     for lease in leases:
-        if lease is None:
-            seqs.add_null()
-        else:
-            seqs.add_integer(lease.seq)
+        seqs.add_integer(lease.seq)
         seqs.add(c',')
     seqs.close(c']')
     return seqs.parameter()
@@ -26,11 +21,10 @@ cdef object _by_token(list leases, bint nested):
     cdef Lease lease
     token = None
     for lease in leases:
-        if lease is not None:
-            if lease.token is not token:
-                token = lease.token
-                of_token = tokens.setdefault(lease._sent_token(), [])
-            of_token.append(lease)
+        if lease.token is not token:
+            token = lease.token
+            of_token = tokens.setdefault(token, [])
+        of_token.append(lease)
     text.add(c'{')
     for token, of_token in tokens.items():
         text.add_key(token)
@@ -57,10 +51,9 @@ cdef object _group_names(list groups, bint nested):
     return names.parameter()
 
 
-cdef tuple _ack_row(Lease lease):
-    row = lease.seq, lease._sent_token(), lease.group_id
-    return row + (lease._run_id,) if lease._run_id else row
+cdef tuple _lease_fields(Lease lease):
+    return lease.seq, lease.token, lease.group_id
 
 
 cdef list _ack_rows(list leases):
-    return [None if lease is None else _ack_row(lease) for lease in leases]
+    return [_lease_fields(lease) for lease in leases]

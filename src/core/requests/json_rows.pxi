@@ -57,9 +57,6 @@ cdef class _JsonWriter:
             self.size -= 1
         return self.add(bracket)
 
-    cdef int add_null(self) except -1:
-        return self._put(b"null", 4)
-
     @cython.cdivision(True)
     cdef int add_integer(self, long long number) except -1:
         cdef uint64_t rest = 0 - <uint64_t>number if number < 0 else <uint64_t>number, bound = 10

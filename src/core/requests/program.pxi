@@ -32,7 +32,7 @@ cdef class Program(StatementList):
             before += request.publish_count
             if request.claims or request.before_publishes is not None:
                 turns = CLAIM_TURNS
-            if request.defers:
+            if DEFER in request.actions:
                 # Put a deferred message behind all that are due, even if the clock did not move.
                 least = 1e-6
         if len(self.requests) == 1:
@@ -43,84 +43,71 @@ cdef class Program(StatementList):
         return 0
 
     cdef int _settle(self) except -1:
-        cdef list acks = [], others = [], low = [], high = [], needed_acks = [], needed_others = [], runs = []
-        cdef list groups = []
-        cdef bint settles_runs = False, buries = False, refunds = False
-        cdef Py_ssize_t acks_before = 0, others_before = 0
+        cdef list acks = [], others = [], needed_acks = [], needed_others = [], groups = []
+        cdef set actions = set()
+        cdef bint acks_runs = False, checks_order = False, settles_runs = False, refunds = False
+        cdef Py_ssize_t others_before = 0
         cdef Request request
         for request in self.requests:
-            runs += request.touched_runs if len(self.requests) == 1 else request.touched_runs + request.whole_runs
             if request.ack_count:
+                needed_acks += [place + len(acks) for place in request.needed_acks]
                 acks += request.acked
-                needed_acks += [place + acks_before for place in request.needed_acks]
-                acks_before += request.ack_count
+                acks_runs |= request.acks_runs
+                checks_order |= request.acks_runs and not request.runs_in_order
             if request.other_count:
                 others.append(request.others)
                 needed_others += [place + others_before for place in request.needed_others]
                 others_before += request.other_count
-                low.append(request.low)
-                high.append(request.high)
-                settles_runs = settles_runs or request.settles_runs
-                buries = buries or request.buries
-                refunds = refunds or request.refunds
+                actions |= request.actions
+                settles_runs |= request.settles_runs
+                refunds |= request.refunds
             if request.settled_groups is not None:
                 groups += request.settled_groups
-        if not (acks or others or needed_acks or needed_others):
+        if not (acks or others):
             return 0
-        if runs:
-            self._add(RUN_LEASES, [_json(list(dict.fromkeys(runs)))])
-        if len(self.requests) == 1 and request.ordered_runs:
-            self._ack_with_ordered(request)
-        elif acks:
-            self._ack(acks)
+        if acks:
+            self._ack(acks, acks_runs, checks_order)
         if others:
-            rows = _join(others)
-            self._add(SETTLE_VERDICT, [rows, self.lane])
-            if settles_runs:
-                self._add(RUN_SETTLE_VERDICT, [rows, self.lane])
-                self._add(RUN_REST, [rows, self.lane])
-            if refunds:
-                self._add(LIMIT_REFUND, [rows, self.lane])
-                self._add(TURN_REFUND, [rows, self.lane])
-            if buries:
-                self._add(DEAD_INSERT, [rows, self.lane])
-                self._add(DEAD_DELETE, [rows, self.lane])
-            self._add(SETTLE_APPLY, [rows, self.lane, min(low), max(high)])
-            if settles_runs:
-                self._add(RUN_EXTEND, [rows, self.lane])
-            if refunds or settles_runs:
-                self._add(RETURNED_EXPIRE, [rows])
-                self._add(RETURNED_DELETE, [rows])
+            self._settle_others(_join(others), actions, settles_runs, refunds)
         if needed_acks or needed_others:
             self._add(GUARD, [self.lane, _json(needed_acks), _json(needed_others)])
-        if groups:
-            names = _group_names(groups if len(self.requests) == 1 else list(dict.fromkeys(groups)), self.texts.as_json)
-            self._add(GROUPS_READY, [names])
-            self._add(GROUPS_DRAIN, [])
+        if not acks and actions == {EXTEND}:
+            return 0
+        names = _group_names(groups if len(self.requests) == 1 else list(dict.fromkeys(groups)), self.texts.as_json)
+        if acks_runs or settles_runs:
+            self._add(RUN_ADVANCE, [names])
+        self._add(GROUPS_FREE, [names])
+        return self._add(GROUPS_DRAIN, [])
+
+    cdef int _ack(self, list acks, bint has_runs, bint checks_order) except -1:
+        parameters = [_seqs_of(acks, self.texts.as_json), self.lane]
+        leases = _by_token(acks, self.texts.as_json)
+        if has_runs:
+            self._add(RUN_ACK_VERDICT, [*parameters, leases, int(not checks_order)])
+        else:
+            self._add(ACK_VERDICT, [*parameters, leases])
+        if not checks_order:
+            return self._add(ACK_DELETE, parameters)
+        self._add(RUN_ACK_DELETE, parameters)
+        return self._add(RUN_ACK_ORDER, parameters)
+
+    cdef int _settle_others(self, str rows, set actions, bint has_runs, bint refunds) except -1:
+        parameters = [rows, self.lane]
+        self._add(SETTLE_VERDICT, parameters)
+        if refunds:
+            self._add(LIMIT_REFUND, parameters)
+            self._add(TURN_REFUND, parameters)
+        if EXTEND in actions:
+            self._add(SETTLE_EXTEND, parameters)
+        if DEAD in actions:
+            self._add(SETTLE_DEAD, parameters)
+        if not actions <= {EXTEND, DEAD}:
+            if has_runs:
+                self._add(RUN_CUT, parameters)
+            self._add(SETTLE_BACK, parameters)
+            if refunds or has_runs:
+                self._add(RETURNED_EXPIRE, [rows])
         return 0
-
-    cdef int _ack(self, list acks) except -1:
-        # An item of `acks` is None if `_ack_with_ordered` applies that ack itself. The gap must stay, because the reply names
-        # lost acks by their positions.
-        cdef Request request
-        seqs = _seqs_of(acks, self.texts.as_json)
-        self._add(ACK_VERDICT, [seqs, self.lane, _by_token(acks, self.texts.as_json)])
-        if any([request.acks_runs for request in self.requests]):
-            rows = _json(_ack_rows(acks))
-            self._add(RUN_ACKS, [rows, self.lane])
-            self._add(RUN_ACK_VERDICT, [rows, self.lane])
-        return self._add(ACK_DELETE, [seqs, self.lane])
-
-    cdef int _ack_with_ordered(self, Request request) except -1:
-        cdef dict runs = request.ordered_runs
-        cdef Lease lease
-        cdef list others = [None if lease.token in runs else lease for lease in request.acked]
-        if any(others):
-            self._ack(others)
-        seqs = _seqs_of([lease if lease.token in runs else None for lease in request.acked], self.texts.as_json)
-        self._add(RUN_ORDERED_VERDICT, [seqs, self.lane, _json(runs)])
-        self._add(ACK_DELETE, [seqs, self.lane])
-        return self._add(RUN_LEASES, [_json(request.whole_runs)]) if request.whole_runs else 0
 
     cdef int _publish(self) except -1:
         cdef list messages = [], ids = [], new_ids = []
@@ -158,8 +145,7 @@ cdef class Program(StatementList):
                 self._add(PUBLISH_PLAIN, [_events_by_group(messages, self.texts.as_json)])
             self._add(PUBLISH_GROUPS, [names])
             return 0
-        # publish_bound_events finds each message by the position of its row. With `if_waiting`, a row may replace the event of
-        # an older message instead, so large events must stay in their rows.
+        # With `if_waiting`, each row depends on those before it, so large events must stay in their rows.
         bound = [] if if_waiting else _take_large_events(messages)
         rows = _json(messages)
         if dedups:
@@ -169,13 +155,13 @@ cdef class Program(StatementList):
                 self._add(DEDUP_GUARD, [rows, self.lane, _json(new_ids)])
         self._add(PUBLISH_WAITING if if_waiting else PUBLISH_FULL, [rows, self.lane])
         for pairs in bound:
-            self._add(PUBLISH_BOUND_EVENTS, [self.lane] + pairs)
+            self._add(PUBLISH_BOUND_ROWS, [self.lane] + pairs)
         if expires and not if_waiting:
             self._add(PUBLISH_EXPIRES, [rows, self.lane])
         if expires:
             self._add(PUBLISH_TIMER, [rows])
         self._add(PUBLISH_FULL_GROUPS, [names])
-        self._add(GROUPS_READY, [names])
+        self._add(PUBLISH_READY, [names])
         if dedups:
             self.dedup_slot = len(self.sql)
             self.dedup_ids = _join(ids)
@@ -205,31 +191,29 @@ cdef class Program(StatementList):
             self._add_indexed(WAKE_INDEXED, [wanted + EXTRA_GROUPS_TO_WAKE, None, bounds])
         if self.serves_lines:
             self._serve_lines(choices, wanted)
-        if any([first.options.run for first, _ in choices]):
-            self._add(FOLLOWERS_END, [])
         for sets, (first, limit) in zip(shared.values(), choices):
-            self._choose_groups(first, limit)
+            self._lease_groups(first, limit)
+            parameters = [first.token, first.visibility]
             if first.options.run:
-                self._claim_runs(first)
-                continue
-            self.claim_slots.append((len(self.sql), sets))
-            if len(sets) == 1:
-                self._add(CLAIM_HEADS, [first.token, first.visibility])
+                self._pick_runs(first)
+                self._add(RUN_CLAIM, parameters)
+            elif len(sets) == 1:
+                self._add(CLAIM_HEADS if self.texts.as_json else CLAIM_SELECT, parameters)
             else:
-                self._add(LANES_CLAIM_HEADS, [_json(_in_turn(sets)), first.visibility])
+                tokens = _json(_in_turn(sets))
+                self._add(LANES_TOKENS, [*parameters, tokens])
+                self._add(LANES_CLAIM_HEADS, [tokens, first.visibility])
+            self.claim_slots.append((len(self.sql) - 1, sets))
         if self.serves_lines:
             self._add(LINE_CLOSE, [])
             self._add(ASK_END, [])
         return 0
 
-    cdef int _claim_runs(self, ClaimSet claim) except -1:
-        # See sql/queue/followers.sql.
-        is_workers, size = (1, AHEAD_BYTES * claim.limit // max(claim.limit, claim.ahead_of)) if claim.runs else (0, RUN_BYTES)
-        self._add(RUN_START, [claim.token, claim.visibility, is_workers])
-        self._add(RUN_PICK, [claim.token, claim.depth or claim.limit, is_workers, claim.limit, size])
-        self.claim_slots.append((len(self.sql), [claim]))
-        self._add(RUN_CLAIM, [claim.token])
-        return self._add(RUN_CLAIM_LEASES, [claim.token, 0])
+    cdef int _pick_runs(self, ClaimSet claim) except -1:
+        depth, size = None, RUN_BYTES
+        if claim.runs:
+            depth, size = claim.depth, AHEAD_BYTES * claim.limit // max(claim.limit, claim.ahead_of)
+        return self._add(RUN_PICK, [claim.token, claim.visibility, depth, claim.limit, size])
 
     cdef int _serve_lines(self, list choices, Py_ssize_t wanted) except -1:
         # See sql/queue/lines.sql.
@@ -239,7 +223,7 @@ cdef class Program(StatementList):
         cdef list names = []
         cdef int statement
         if not self.texts.state.begin_line_request():
-            for statement in range(M_RUNNING, LEAVING_DO + 1):
+            for statement in range(ROOM, LEAVING_DO + 1):
                 self._add(statement, [])
         for claims, count in choices:
             options = claims.options.selection
@@ -377,16 +361,22 @@ cdef class Program(StatementList):
             if one.options.run:
                 found[one.token] = _unpacked_runs(slots[slot], time + one.visibility)
                 continue
-            rows = _unpacked_leases(slots[slot], time + one.visibility)
+            rows = slots[slot]
+            if len(sets) > 1:
+                if not all([type(row) is list and row for row in rows]):
+                    raise MalformedReply("a claimed row is not what it should be")
+                # The last column of lanes_claim_heads is the token.
+                tokens, rows = [row[-1] for row in rows], [row[:-1] for row in rows]
+            rows = _unpacked_leases(rows, time + one.visibility)
             for row in rows:
-                _check_lease_row(row if len(sets) == 1 else row[:-1])
+                _check_lease_row(row)
             if len(sets) == 1:
                 found[one.token] = rows
                 continue
             for one in sets:
                 found[one.token] = []
-            for row in rows:
-                found[row[CLAIMED_FIELDS]].append(row[:CLAIMED_FIELDS])
+            for token, row in zip(tokens, rows):
+                found[token].append(row)
         return found
 
     cdef list _split(self, list row, set lost_acks, set lost_others, dict known, dict claimed):

@@ -44,18 +44,13 @@ cdef class Request:
     cdef list acked
     cdef Py_ssize_t ack_count
     cdef bint acks_runs
-    # The seqs of each token whose acks are the first ones of its run, in order. A hub gets none.
-    cdef dict ordered_runs
-    # The tokens of the runs that it acknowledges whole, and of all others that it settles.
-    cdef list whole_runs
-    cdef list touched_runs
+    # True if the client knows that it acks each run from its head on, in order. A hub never knows that.
+    cdef bint runs_in_order
     cdef str others
     cdef Py_ssize_t other_count
-    cdef object low
-    cdef object high
+    # What the others do, such as NACK.
+    cdef set actions
     cdef bint settles_runs
-    cdef bint buries
-    cdef bint defers
     cdef bint refunds
     # None of them occurs twice.
     cdef list settled_groups
@@ -91,9 +86,7 @@ cdef class Request:
     def __init__(self, str lane not None, long long number):
         self.lane = lane
         self.number = number
-        self.ordered_runs = {}
-        self.whole_runs = []
-        self.touched_runs = []
+        self.actions = set()
         self.claims = []
         self.after_claims = []
         self.needed_acks = []
@@ -104,6 +97,13 @@ cdef class Request:
     def acks(self):
         """The rows of the acks as JSON."""
         return _json(_ack_rows(self.acked or []))
+
+    cdef int _set_others(self, list rows) except -1:
+        self.others, self.other_count = _json(rows), len(rows)
+        self.actions = {row[SETTLE_OP] for row in rows}
+        self.settles_runs = any([_run_id_of(token) for token in {row[LEASE_TOKEN] for row in rows}])
+        self.refunds = any([_is_unused(row) for row in rows])
+        return 0
 
 
 @cython.final

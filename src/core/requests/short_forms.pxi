@@ -3,7 +3,7 @@
 # Both forms have only publishes without options, or one ack and one claim set with plain options. Neither has statements
 # of the user, admin operations or the lines of limits. A file decides from the batch, which saves making a request.
 #
-# On rqlite, a `LoneProgram` goes first where there is one. It also covers a nack or an extension.
+# On rqlite, a `LoneProgram` goes first where there is one. It also covers an extension, and like a `SingleProgram` a nack.
 
 
 def shortest_program(StatementTexts texts not None, Request request not None, double now):
@@ -33,7 +33,7 @@ cdef StoredProgram _stored_ack_or_claim(StatementTexts texts, Request request):
 
 cdef LoneProgram _lone_ack_or_claim(StatementTexts texts, Request request, object claimed_token):
     cdef ClaimSet claim
-    cdef list ack = list(_ack_row(request.acked[0])) if request.ack_count else []
+    cdef list ack = list(_lease_fields(request.acked[0])) if request.ack_count else []
     if not request.claims:
         has_hint = ack[LEASE_TOKEN] == claimed_token
         return _lone_program(texts, request, LONE_ACK, ack, texts.state.hint_after_ack) if has_hint else None
@@ -77,7 +77,7 @@ cdef bint _is_one_ack_or_claim(Request request, ClientState state) except -1:
     if request.ack_count > 1 or request.acks_runs:
         return False
     if request.ack_count:
-        _, token, group = _ack_row(request.acked[0])
+        _, token, group = _lease_fields(request.acked[0])
         if not (_stays_text(token) and _stays_text(group)):
             return False
     if not request.claims:

@@ -3,23 +3,21 @@
 # The statements of sql/queue/ that the core sends.
 cpdef enum _Statement:
     LANE_STEP, LANE_STEP_PUBLISHING, CLOCK_STEP, ACK_VERDICT, GUARD, ACK_DELETE, SETTLE_VERDICT
-    DEAD_INSERT, DEAD_DELETE, SETTLE_APPLY, GROUPS_READY, GROUPS_DRAIN, PUBLISH_PLAIN, PUBLISH_GROUPS
-    DEDUP_PRUNE, DEDUP_TAKE, DEDUP_GUARD, PUBLISH_FULL, PUBLISH_FULL_GROUPS, DEDUP_SEQS, DEDUP_SEQS_AGAIN
-    PUBLISH_BOUND, PUBLISH_BOUND_EVENTS
+    SETTLE_DEAD, SETTLE_BACK, SETTLE_EXTEND, RETURNED_EXPIRE, GROUPS_FREE, GROUPS_DRAIN, PUBLISH_PLAIN, PUBLISH_GROUPS
+    DEDUP_PRUNE, DEDUP_TAKE, DEDUP_GUARD, PUBLISH_FULL, PUBLISH_FULL_GROUPS, PUBLISH_READY, DEDUP_SEQS, DEDUP_SEQS_AGAIN
+    PUBLISH_BOUND, PUBLISH_BOUND_ROWS
     PUBLISH_WAITING, PUBLISH_EXPIRES, PUBLISH_TIMER, WAKE_DUE
-    # `Program._serve_lines` sends all from M_RUNNING to LEAVING_DO.
-    M_RUNNING, OCCUPIED, ROOM, LIMIT_FREE, G_LINE, OPENING, OPENING_DO, LEAVING, LEAVING_DO
+    # `Program._serve_lines` sends all from ROOM to LEAVING_DO.
+    ROOM, LIMIT_FREE, G_LINE, OPENING, OPENING_DO, LEAVING, LEAVING_DO
     LINE_PICK, LINE_GATHER, LINE_OPEN, LINE_CLOSE, ASK_PASSED, ASK_LIST, ASK_PREFIX, ASK_INDEXED, ASK_END
     LIMIT_REFUND, TURN_REFUND, CLAIM_SURPLUS_REFUND, CLAIM_SURPLUS
-    CLAIM_ANY, CLAIM_1, CLAIM_2, CLAIM_3, CLAIM_4, CLAIM_HEADS, CLAIM_READ, CLAIM_READ_BARE, TIDY, TIDY_HIGH
+    CLAIM_ANY, CLAIM_HIGH, CLAIM_HEADS, CLAIM_SELECT, CLAIM_READ, CLAIM_READ_BARE, TIDY, TIDY_HIGH
     OUTCOME, OUTCOME_HIGH, OUTCOME_AGAIN
-    FOLLOWERS_END, RUN_START, RUN_PICK, RUN_CLAIM, RUN_CLAIM_LEASES, RUN_READ, RUN_READ_BARE
-    RUN_LEASES, RUN_ORDERED_VERDICT, RUN_ACKS, RUN_ACK_VERDICT, RUN_SETTLE_VERDICT, RUN_REST, RUN_EXTEND
+    RUN_PICK, RUN_CLAIM, RUN_READ, RUN_READ_BARE, RUN_ACK_VERDICT, RUN_ACK_DELETE, RUN_ACK_ORDER, RUN_CUT, RUN_ADVANCE
     CLAIM_LIST, CLAIM_PREFIX, WAKE_INDEXED, CLAIM_INDEXED, CLAIM_INDEXED_HIGH
-    RETURNED_EXPIRE, RETURNED_DELETE
-    LANES_STEP, LANES_CLAIM_HEADS, LANES_LOST
-    SINGLE_CLOCK, SINGLE_PUBLISH, SINGLE_GROUP, SINGLE_STEP, SINGLE_HELD, SINGLE_ACK, SINGLE_READY
-    SINGLE_STAMP, SINGLE_LEASE, SINGLE_CLAIMED, SINGLE_OUTCOME
+    LANES_STEP, LANES_TOKENS, LANES_CLAIM_HEADS, LANES_LOST
+    SINGLE_CLOCK, SINGLE_PUBLISH, SINGLE_GROUP, SINGLE_STEP, SINGLE_HELD, SINGLE_ACK, SINGLE_NACK, SINGLE_FREE
+    SINGLE_CLAIM, SINGLE_OUTCOME
     STORED_MESSAGE, STORED_PUBLISH, STORED_ACK, STORED_ACK_FIRST, STORED_TURN
     STORED_CLAIM_ANY, STORED_CLAIM_LIST, STORED_CLAIM_PREFIX, STORED_CLAIM_INDEXED
     LONE_CLAIM, LONE_ACK_CLAIM, LONE_ACK, LONE_NACK, LONE_EXTEND
@@ -144,25 +142,21 @@ cdef class StatementList:
             self.sql.append(statement)
         return 0
 
-    cdef int _choose_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
-        self._stamp_groups(claims, count)
+    cdef int _lease_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
+        kind, min_priority = claims._kind(), claims.options.min_priority
+        parameters = [count, claims.visibility, claims._chosen(), min_priority, claims.token]
+        if kind is None:
+            self._add(CLAIM_HIGH if min_priority else CLAIM_ANY, parameters)
+        elif kind == "indexed":
+            self._add_indexed(CLAIM_INDEXED_HIGH if min_priority else CLAIM_INDEXED, parameters)
+        else:
+            self._add(CLAIM_LIST if kind == "list" else CLAIM_PREFIX, parameters)
         if claims.options.is_ahead:
             size, large = ahead_limits(count, claims.ahead_of)
-            parameters = [size, claims.visibility, large]
+            parameters = [size, claims.visibility, large, claims.token]
             self._add(CLAIM_SURPLUS_REFUND, parameters)
             self._add(CLAIM_SURPLUS, parameters)
         return 0
-
-    cdef int _stamp_groups(self, ClaimSet claims, Py_ssize_t count) except -1:
-        kind, min_priority = claims._kind(), claims.options.min_priority
-        if kind is None:
-            return self._add(CLAIM_ANY + min_priority, [count, claims.visibility])
-        parameters = [count, claims.visibility, claims._chosen()]
-        if kind != "indexed":
-            return self._add(CLAIM_LIST if kind == "list" else CLAIM_PREFIX, parameters + [min_priority])
-        if min_priority:
-            return self._add_indexed(CLAIM_INDEXED_HIGH, parameters + [min_priority])
-        return self._add_indexed(CLAIM_INDEXED, parameters)
 
 
 def ahead_limits(Py_ssize_t count, Py_ssize_t ahead_of):

@@ -34,8 +34,8 @@ cdef class StoredProgram(Program):
     cdef int _ack_and_claim(self, Request request) except -1:
         cdef ClaimSet claim
         if request.ack_count:
-            self._add_timed(
-                STORED_ACK_FIRST if request.claims else STORED_ACK, [self.lane, request.number, 0.0, *_ack_row(request.acked[0])])
+            parameters = [self.lane, request.number, 0.0, *_lease_fields(request.acked[0])]
+            self._add_timed(STORED_ACK_FIRST if request.claims else STORED_ACK, parameters)
         else:
             self._add_timed(LANE_STEP, [self.lane, request.number, 0.0])
             self._add_timed(STORED_TURN, [None, None, 0.0])

@@ -41,10 +41,7 @@ AHEAD_BYTES, MAX_LARGE = 16 << 20, 16
 # GB (SQLITE_MAX_LENGTH in its source). The runs of a worker end after AHEAD_BYTES.
 RUN_BYTES = 256 << 20
 
-# What a parked message has instead of a token.
-cdef str PARKED = "__parked__"
-
-# run_claim returns the followers of a run as one text, with this between their fields and events. JSON text cannot contain
+# run_claim returns the rest of a run as one text, with this between their fields and events. JSON text cannot contain
 # these control characters.
 cdef str SEPARATOR = "\x1e\x1d"
 
@@ -56,7 +53,7 @@ CONSTANTS = {
     "NACK": OP_NACK, "PARK": OP_PARK, "DEFER": OP_DEFER, "EXTEND": OP_EXTEND, "DEAD": OP_DEAD, "UNCLAIM": OP_UNCLAIM,
     "ALWAYS_PUBLISH": ALWAYS_PUBLISH, "SKIP": SKIP, "REPLACE": REPLACE,
     "TIMER_DUE": TIMER_DUE, "GROUPS_WAIT": GROUPS_WAIT, "TRY_NEXT": TRY_NEXT,
-    "PARKED": f"'{PARKED}'", "SEPARATOR": f"char{tuple(map(ord, SEPARATOR))}", "UNUSUAL": f"'{UNUSUAL}'",
+    "SEPARATOR": f"char{tuple(map(ord, SEPARATOR))}", "UNUSUAL": f"'{UNUSUAL}'",
 }
 
 # The JSON lists that the core sends, each with the function that writes it. In SQL, {publish.key} is 7.
@@ -64,15 +61,15 @@ ROWS = {
     # `_full_row`. `ack` is the position of the ack that the message depends on. Only some rows have the last two
     # fields. Plain messages on their way to a hub have only the first two.
     "publish": ("group", "event", "rank", "delay", "headers", "dedup_id", "ack", "key", "if_waiting", "expires"),
-    # The fields with which "ack" and "settle" begin. Both have their last field, the turn, only for the lease of a run.
+    # `_lease_fields`. This is the row of an ack.
     "lease": ("seq", "token", "group"),
-    # `_ack_row`
-    "ack": ("seq", "token", "group", "turn"),
     # `Batch._add_settlements`. The argument is a number of seconds, a turn (`unclaim`), or one of the next two rows.
-    "settle": ("seq", "token", "group", "op", "argument", "turn"),
+    "settle": ("seq", "token", "group", "op", "argument"),
     # `Settlement._argument`. Only a message that is parked unseen has the turn of its claim.
     "retry": ("seconds", "error", "uncounted", "turn"),
     "dead_letter": ("reason", "error"),
+    # `_take_large_events`
+    "bound_row": ("position", "row"),
     # `Program._begin`
     "request": ("lane", "number", "messages_before"),
     # `Program._end`
@@ -82,7 +79,6 @@ ROWS = {
 cdef Py_ssize_t LEASE_SEQ = ROWS["lease"].index("seq")
 cdef Py_ssize_t LEASE_TOKEN = ROWS["lease"].index("token")
 cdef Py_ssize_t LEASE_GROUP = ROWS["lease"].index("group")
-cdef Py_ssize_t ACK_TURN = ROWS["ack"].index("turn")
 cdef Py_ssize_t SETTLE_OP = ROWS["settle"].index("op")
 cdef Py_ssize_t SETTLE_ARGUMENT = ROWS["settle"].index("argument")
 cdef Py_ssize_t UNSEEN_RETRY = len(ROWS["retry"])
@@ -117,7 +113,7 @@ PARAMETERS = {
     "lone_nack": ("lane", "number", "now", "seq", "token", "group_id", "seconds"),
     "lone_extend": ("lane", "number", "now", "seq", "token", "group_id", "seconds"),
     # All statements with the fragment has_prefix have `bounds` at the same position as this one.
-    "claim_indexed": ("count", "visibility", "bounds"),
+    "claim_indexed": ("count", "visibility", "bounds", "min_priority", "token"),
 }
 
 cdef Py_ssize_t BOUNDS = PARAMETERS["claim_indexed"].index("bounds")
@@ -128,13 +124,13 @@ FIELDS = ("seq", "group_id", "event", "rank", "headers", "published_at", "key")
 # The positions in a claimed row. It begins with the fragment `fields`.
 cdef enum:
     SEQ, GROUP_ID, EVENT, RANK, HEADERS, PUBLISHED_AT, KEY
-    # A claim also returns these (the fragment `claimed`).
+    # A claim also returns these (the fragment claim_columns).
     ATTEMPTS, LOCK_EXPIRY, PRIORITY, TURN, MESSAGE_EXPIRY, CLAIMED_FIELDS
     # The rows of a run have one more field: the due time, or the position in the run. Either gives the order within a rank.
     RUN_ORDER = CLAIMED_FIELDS
     # The length of the JSON list that `_lease_row` unpacks.
     SMALL_FIELDS = 9
-    # The view `taken` adds the event and two parts of a time.
+    # The view stored_head adds the event and two parts of a time.
     TAKEN_FIELDS = SMALL_FIELDS + 3
 
 # The result of the statement `outcome`, with its JSON list unpacked. Only requests on user tables have an answer.

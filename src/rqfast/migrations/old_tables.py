@@ -14,9 +14,10 @@ TABLES = {
     "groups": 0, "messages": 0, "followers": 4, "trials": 3, "steps": 0, "dedup": 0, "dead": 0, "tracebacks": 1,
     "history": 0, "replayed": 7, "schedules": 0, "day_offset": 1, "limits": 0, "limit_counts": 0, "limit_sizes": 0,
     "limit_claims": 0, "crashed": 6, "imports": 2, "ended": 5, "workers": 0, "selections": 1, "reports": 7,
+    "open_leases": 0,
 }  # fmt: skip
-# The upgrade converts or recomputes these tables instead of moving their rows.
-COMPUTED = ("ended", "workers", "selections", "reports")
+# The upgrade converts or recomputes these tables instead of moving their rows. It creates the last one itself.
+COMPUTED = ("ended", "workers", "selections", "reports", "open_leases")
 # The columns that can be large.
 PAYLOADS = ("event", "result", "traceback")
 VIEWS = (

@@ -93,7 +93,7 @@ class Upgrade:
 
     async def _append(self) -> None:
         """Take over tables that harel has created after the queue. One transaction keeps their messages together."""
-        moving = harel.statements(self._queue, "take_groups", "take_turns", "append_messages")
+        moving = harel.statements(self._queue, "take_groups", "take_turns", *harel.APPEND)
         dropping = self._dropping("table", ("messages", "groups"))
         await self._database.write([*moving, *dropping, *harel.stubs(self._queue, has_publishers=True)])
 
@@ -111,7 +111,7 @@ class Upgrade:
             made = [self._step(version, UPGRADING), *creating[2:], [for_columns(sql["keep_state"], columns["state"])]]
             made += self._dropping("view", old_tables.VIEWS) + self._dropping("table", LOCKS)
         counter = [self._statements.backup["counter_add"], self._statements.names["messages"], 0]
-        made += [counter, [sql["keep_ids"]], *attached.values()]
+        made += [counter, [sql["keep_ids"]], [sql["leases_table"]], *attached.values()]
         # Every default queue on rqlite allowed harel's publishers, so look for proof that this one had some.
         if version == HAREL or (
             self._old[old_tables.HAREL_ALLOWED] in attached

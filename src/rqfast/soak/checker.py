@@ -6,7 +6,7 @@
     again     a message is not delivered again after its acknowledgement
     two       a group has one live lease at a time
     early     a live lease is not lost
-    fenced    after a new claim, settlements with an older lease are refused; fences rise
+    fenced    after a new claim of a group, settlements with its older leases are refused; fences rise
     order     the head of a group is claimed first; messages are ordered as they were published
     attempts  each claim counts as one attempt, and nothing else does; a redrive resets the count
     refused   a publish that was reported as not applied is not applied
@@ -35,7 +35,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate
+from itertools import accumulate, groupby
 
 from .bulk_rules import bulk_violations
 from .effects import effect_violations
@@ -137,6 +137,7 @@ class _Checker:
         for group, messages in self._history.by_group().items():
             leases = [lease for message in messages for lease in message.leases]
             self._check_mutual_exclusion(group, leases)
+            self._check_old_leases(group, leases)
             self._check_fences(group, leases)
             self._check_order(group, messages)
         for call in self._history.calls_of("publish_many"):
@@ -177,21 +178,15 @@ class _Checker:
             self._add("again", f"{message} was acknowledged, and delivered again", done[0], again)
 
     def _check_leases(self, message: MessageHistory) -> None:
-        """Check that no live lease was lost, and that no lease settled anything after the next claim."""
-        next_since, next_claim = NEVER, None
-        for lease in reversed(message.leases):
+        """Check that no live lease was lost."""
+        for lease in message.leases:
             for one in lease.settlements:
                 call = one.call
-                if one.result == DONE and next_claim is not None and call.begun >= next_since:
-                    text = f"{message}: {call.name} was accepted although another worker had claimed the message"
-                    self._add("fenced", text, lease.call, next_claim, call)
                 if one.result == LOST and call.ended is not None:
                     rest = lease.live_until_lost(call, self._tolerance) - call.ended
                     if rest >= 0:
                         text = f"{message}: the lease was lost {rest / SECOND:.3f} s before its end"
                         self._add("early", text, lease.call, call)
-            if lease.since < next_since:
-                next_since, next_claim = lease.since, lease.call
 
     def _check_attempts(self, message: MessageHistory) -> None:
         for before, lease in self._attempts.violations(message):
@@ -230,6 +225,19 @@ class _Checker:
                 self._add("two", f"{text} for {overlap / SECOND:.3f} s", holder.call, lease.call)
             if end > until:
                 holder, until = lease, end
+
+    def _check_old_leases(self, group: str, leases: Iterable[ObservedLease]) -> None:
+        """Check that no lease settled anything after the next claim of its group."""
+        newer: ObservedLease | None = None
+        for _, of_claim in groupby(sorted(leases, key=lambda lease: -lease.held.fence), lambda lease: lease.held.fence):
+            run = list(of_claim)
+            for lease in run:
+                for one in lease.settlements:
+                    if one.result == DONE and newer is not None and one.call.begun >= newer.since:
+                        text = f"group {group}: {one.call.name} of message {lease.held.seq} was accepted"
+                        self._add("fenced", f"{text} after a new claim", lease.call, newer.call, one.call)
+            if newer is None or run[0].since < newer.since:
+                newer = run[0]
 
     def _check_fences(self, group: str, leases: Iterable[ObservedLease]) -> None:
         last: ObservedLease | None = None

@@ -70,7 +70,6 @@ class ObservedLease:
             before: ignore settlements that began at this time or later.
         """
         end = self.call.begun + round(self.call.seconds * SECOND) - tolerance
-        at_most = NEVER
         for settlement in self.settlements:
             call = settlement.call
             if call.begun >= min(before, end) or settlement.result == REFUSED:
@@ -78,12 +77,9 @@ class ObservedLease:
             if settlement.kind != "extend":
                 return call.begun
             extended = call.begun + round(call.seconds * SECOND) - tolerance
-            if settlement.result == DONE and call.ended is not None and call.ended > end:
-                # The lease may have lapsed before it was extended. Another worker may have used the group meanwhile.
-                # A later settlement can still end it sooner.
-                at_most = end
             if settlement.result == DONE:
-                end = min(at_most, extended)
+                # Even if the lease had ended meanwhile, nobody has claimed its group.
+                end = extended
             else:
                 end = min(end, extended if settlement.result == UNKNOWN else call.begun)
         return end

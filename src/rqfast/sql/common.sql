@@ -69,44 +69,76 @@ coalesce((SELECT seq FROM sqlite_sequence WHERE name='{messages}'),0)
 -- with a dot. ("key" is quoted, or rqlite v8 would not recognize RETURNING.)
 {x}seq,{x}group_id,{x}event,{x}rank,{x}headers,{x}published_at,{x}"key"
 
--- fragment: head
--- The first message of group g in claim order, as k.
-FROM {messages} k INDEXED BY {m_head} WHERE k.group_id=g.group_id ORDER BY k.rank,k.due,k.seq LIMIT 1
+-- fragment: due_of
+-- When the row {x} of the messages is due.
+ifnull((SELECT due FROM {notes} WHERE seq={x}.seq),{x}.due)
+
+-- fragment: is_place_of
+(group_id,rank,due,seq)=({x}.group_id,{x}.rank,{due_of({x})},{x}.seq)
+
+-- fragment: has_seq
+-- Finds the place of the message with the seq {x}, also in the view {queued}.
+(group_id,rank,due,seq)=(SELECT m.group_id,m.rank,{due_of(m)},m.seq FROM {messages} m WHERE m.seq={x})
+
+-- fragment: with_lease
+-- Joins a place k with its notes n and its group g.
+LEFT JOIN {notes} n ON n.seq=k.seq LEFT JOIN {groups} g INDEXED BY {g_key} ON g.group_id=k.group_id
+
+-- fragment: is_leased
+-- 1 if the lease of group g covers the place k, even if it has ended. Else 0.
+((k.seq=g.leased OR {in_run(g)}) IS 1)
+
+-- fragment: first_of
+-- The first place, as k, of the group with the id {x}.
+FROM {places} k WHERE k.group_id={x} ORDER BY k.rank,k.due,k.seq LIMIT 1
+
+-- fragment: parked_at
+-- The notes of the messages that are parked at the time {x}.
+{notes} INDEXED BY {n_parked} WHERE parked_until>={x}
 
 -- fragment: live
 -- True if group g has a live lease or a parked message at {x}.
-EXISTS(
-    SELECT 1 FROM {messages} l INDEXED BY {m_lock}
-    WHERE l.group_id=g.group_id AND l.locked_by IS NOT NULL AND l.lock_expiry>={x}
-)
+(g.lease_end>={x} IS 1 OR EXISTS(SELECT 1 FROM {parked_at({x})} AND group_id=g.group_id))
+
+-- fragment: claimable
+-- True if group g can be claimed at {x}. Its ready_at does not prove that, because it may be too early.
+g.paused=0 AND g.head_due<={x} AND NOT {live({x})}
 
 -- fragment: ready_at
--- When a group can be claimed, or 0 for now. The value may be too early, but never too late. Always compute it with
--- this fragment.
-CASE WHEN paused THEN {PAUSED} ELSE coalesce( {lock_end}, {head_ready_at},{EMPTY}) END
+-- When group {x} can be claimed, or 0 for now. The value may be too early, but never too late.
+CASE WHEN paused THEN {PAUSED} WHEN lease_end>={t} THEN lease_end ELSE {unleased_ready_at({x})} END
 
--- fragment: lock_end
--- When the live lease or the parking of a group ends. NULL if it has neither.
-(
-    SELECT max(l.lock_expiry) FROM {messages} l INDEXED BY {m_lock}
-    WHERE l.group_id={groups}.group_id AND l.locked_by IS NOT NULL AND l.lock_expiry>={t}
+-- fragment: unleased_ready_at
+coalesce(
+    (SELECT max(parked_until) FROM {parked_at({t})} AND group_id={x}.group_id)
+    ,(SELECT iif(k.due>{t},k.due,{LIMITED}*(waits_for NOTNULL)) {first_of({x}.group_id)})
+    ,{EMPTY}
 )
 
--- fragment: head_ready_at
--- When the first message of a group can be claimed. NULL if there is none.
-(
-    SELECT iif(k.due>{t},k.due,{LIMITED}*(waits_for NOTNULL))  -- 0 if it is due and waits for no limit.
-    FROM {messages} k INDEXED BY {m_head}
-    WHERE k.group_id={groups}.group_id
-    ORDER BY k.rank,k.due,k.seq LIMIT 1
-)
+-- fragment: new_head
+(head,head_due)=(SELECT k.seq,k.due {first_of({x}.group_id)})
+
+-- fragment: refresh
+-- What to set in group {x} when it has gained or lost messages.
+{new_head({x})},ready_at={ready_at({x})}
+
+-- fragment: no_lease
+token=NULL,lease_end=NULL,leased=NULL,newest=NULL
+
+-- fragment: free
+-- The same when its lease is settled.
+{no_lease},{new_head({x})},ready_at=iif(paused,{PAUSED},{unleased_ready_at({x})})
+
+-- fragment: interrupt
+-- End a lease without a settlement. Naming last_claimed_at fires the trigger {interrupted}, as a claim does.
+{no_lease},last_claimed_at=last_claimed_at
+
+-- fragment: lease_is_empty
+-- True for a group whose lease covers no message any more, or that has no lease.
+NOT EXISTS(SELECT 1 FROM {messages} WHERE seq=leased)
 
 -- fragment: drain
 -- Delete groups that are empty and not paused. Runs after ready_at was computed.
 DELETE FROM {groups} INDEXED BY {g_due}
 WHERE ready_at={EMPTY}
     AND ready_at<>0  -- SQLite uses a partial index only if the statement repeats its condition.
-
--- fragment: not_expired
--- True unless a message has expired at {x}. One that was claimed before, or whose `expires` is NULL, never does.
-ifnull(attempts OR expires>{x},1)

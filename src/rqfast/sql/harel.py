@@ -16,6 +16,8 @@ log: logging.Logger = logging.getLogger("rqfast")
 
 # The triggers that pass harel's publishes on.
 BRIDGE = ("harel_publish", "harel_group")
+# The statements that add the messages of harel's tables to a queue that exists.
+APPEND = ("append_locks", "append_messages", "append_heads")
 
 
 class HarelTables(NamedTuple):

@@ -20,16 +20,15 @@ WITHOUT ROWID
 -- A message of harel is due at the queue's time of its commit, like any plain one.
 CREATE TRIGGER {harel_publish} BEFORE INSERT ON {harel_messages} BEGIN
     INSERT INTO {messages}(group_id,event,due) VALUES(NEW.group_id,NEW.event,{t});
-    UPDATE {groups} SET ready_at=0 WHERE group_id=NEW.group_id AND ready_at>0 AND paused=0;
+    UPDATE {groups} SET {new_head({groups})},ready_at=paused*ready_at WHERE group_id=NEW.group_id;
     SELECT RAISE(IGNORE);
 END
 
 -- name: harel_group
 -- harel adds the group after the message. In a file, that is a commit of its own, so the message may already be gone.
 CREATE TRIGGER {harel_group} BEFORE INSERT ON {harel_groups} BEGIN
-    INSERT INTO {groups}(group_id,priority,turn)
-    SELECT NEW.group_id,NEW.priority,{turn}-1
-    WHERE EXISTS(SELECT 1 FROM {messages} INDEXED BY {m_head} WHERE group_id=NEW.group_id)
+    INSERT INTO {groups}(group_id,priority,turn,head,head_due)
+    SELECT NEW.group_id,NEW.priority,{turn}-1,k.seq,k.due {first_of(NEW.group_id)}
     ON CONFLICT(group_id) DO UPDATE SET priority=excluded.priority WHERE priority<0;
     SELECT RAISE(IGNORE);
 END
@@ -53,7 +52,17 @@ ON CONFLICT(group_id) DO UPDATE SET priority=iif(priority<0,excluded.priority,pr
 -- name: take_turns
 UPDATE {state} SET turn=max(turn,2+(SELECT count(*) FROM {groups}))
 
+-- name: append_locks
+-- This statement and the next two are for tables that harel has created next to a queue that exists. Their messages
+-- need new ids. harel's workers cannot settle a lease any more, so it only blocks its group, like a parking.
+INSERT INTO {notes}(seq,group_id,parked_until)
+SELECT seq,group_id,lock_expiry FROM (
+    SELECT {last_seq}+row_number() OVER (ORDER BY seq) AS seq,group_id,locked_by,lock_expiry FROM {harel_messages}
+)
+WHERE locked_by IS NOT NULL
+
 -- name: append_messages
--- For tables that harel has created next to a queue that exists. Their messages need new ids.
-INSERT INTO {messages}(group_id,event,due,locked_by,lock_expiry)
-SELECT group_id,event,{t},locked_by,lock_expiry FROM {harel_messages} ORDER BY seq
+INSERT INTO {messages}(group_id,event,due) SELECT group_id,event,{t} FROM {harel_messages} ORDER BY seq
+
+-- name: append_heads
+INSERT INTO {refreshing} SELECT DISTINCT group_id FROM {harel_messages}

@@ -18,7 +18,7 @@ _FILE_NAMES = {
         "remove replay schedules states stats steps subscriptions suspects tasks timers workers"
     ),
     "queue/": (
-        "ahead asks claim dedup expiry followers if_waiting lanes large limits lines lone outcome polls "
+        "ahead asks claim dedup expiry if_waiting lanes large limits lines lone outcome polls "
         "prefixes publish runs settle single stored"
     ),
 }

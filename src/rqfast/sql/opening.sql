@@ -55,7 +55,7 @@ SELECT name FROM sqlite_master WHERE name IN (SELECT value FROM json_each(:names
 -- fragment: held
 -- True if a jump of the queue's time would affect a lease, a parked message or a delay.
 (
-    EXISTS(SELECT 1 FROM {messages} INDEXED BY {m_lock} WHERE locked_by IS NOT NULL)
+    EXISTS(SELECT 1 FROM {leases}) OR EXISTS(SELECT 1 FROM {parked_at(0)})
     OR EXISTS(SELECT 1 FROM {groups} INDEXED BY {g_due} WHERE ready_at<>0 AND ready_at<{PAUSED})
 )
 

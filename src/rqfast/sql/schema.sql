@@ -22,42 +22,67 @@ INSERT INTO rqfast_schema(queue,version) VALUES(:queue,:version)
 CREATE TABLE IF NOT EXISTS rqfast_paused(subscription TEXT PRIMARY KEY) WITHOUT ROWID
 
 -- name: messages
--- The messages that wait or run.
+-- The messages that wait or run, as they were published. Only if_waiting="replace" changes a row later.
 CREATE TABLE {messages}(
     seq INTEGER PRIMARY KEY AUTOINCREMENT,
     group_id TEXT NOT NULL,
-    event TEXT NOT NULL,  -- JSON
-    locked_by TEXT,  -- the token of a lease, or PARKED
-    lock_expiry REAL,  -- when the lease or the parking ends
     rank INT NOT NULL DEFAULT 0,  -- Within a group, lower ranks go first.
     due REAL NOT NULL DEFAULT 0,  -- It cannot be claimed before this time.
-    attempts INT NOT NULL DEFAULT 0,
-    headers TEXT,
     published_at REAL,  -- NULL if harel has published it
     key TEXT,  -- the user's own name for it, which need not be unique
-    error TEXT,  -- of the last failed attempt
-    expires REAL,  -- If nobody has claimed it by then, it becomes a dead letter.
-    retried INT,  -- the last attempt that ended with a counted retry. Each later attempt was interrupted.
-    forgiven INT,  -- how many attempts before `retried` were interrupted
-    started INT,  -- the attempt that a handler has without an outcome, or 0 if it was unclaimed (operate/suspects.sql)
-    crashes INT,  -- how many crashes it had before the attempt in `started`
-    valid_until REAL  -- the original `expires` after a claim in time, for the history (the fragment keep_expiry)
+    headers TEXT,
+    event TEXT NOT NULL  -- JSON. It comes last, so that the other columns can be read without it.
 )
 
--- name: m_head
--- Claim order. seq, the rowid, is the hidden last column.
-CREATE INDEX {m_head} ON {messages}(group_id,rank,due)
+-- name: places
+-- The place of each message in the claim order of its group.
+CREATE TABLE {places}(
+    group_id TEXT NOT NULL,
+    rank INT NOT NULL,
+    due REAL NOT NULL,
+    seq INT NOT NULL,
+    key TEXT,
+    PRIMARY KEY(group_id,rank,due,seq)
+) WITHOUT ROWID
 
--- name: m_lock
--- Live leases and parked messages of a group.
-CREATE INDEX {m_lock} ON {messages}(group_id,lock_expiry) WHERE locked_by IS NOT NULL
-
--- name: m_key
+-- name: p_key
 -- The messages with a key, and those of each group in claim order. Many groups can use the same key.
-CREATE INDEX {m_key} ON {messages}(key,group_id,rank,due) WHERE key IS NOT NULL
+CREATE INDEX {p_key} ON {places}(key,group_id,rank,due) WHERE key IS NOT NULL
 
--- name: m_expires
-CREATE INDEX {m_expires} ON {messages}(expires) WHERE expires IS NOT NULL
+-- name: notes
+-- What changes about a message. It gets a row when an attempt ends without an ack, or at once if it expires.
+-- Without a rowid, SQLite finds a row by its key whatever the statistics say.
+CREATE TABLE {notes}(
+    seq INT PRIMARY KEY,
+    group_id TEXT NOT NULL,
+    attempts INT NOT NULL DEFAULT 0,  -- without that of a lease that still covers it
+    failures INT NOT NULL DEFAULT 0,  -- the attempts that ended with a counted retry. All others were interrupted.
+    crashes INT NOT NULL DEFAULT 0,  -- how many it had before the attempt in `started`
+    started INT,  -- the attempt that a handler has without an outcome, or 0 if it was unclaimed (operate/suspects.sql)
+    parked_until REAL,  -- A nack with a delay blocks the group until then.
+    due REAL,  -- replaces that of the message after a defer
+    expires REAL,  -- If nobody has claimed it by then, it becomes a dead letter (queue/expiry.sql).
+    valid_until REAL,  -- the same for the history. A claim in time does not clear it.
+    outside TEXT,  -- the token of the run that its group had when a redrive or a replay returned it
+    error TEXT  -- of the last failed attempt
+) WITHOUT ROWID
+
+-- name: n_parked
+CREATE INDEX {n_parked} ON {notes}(group_id,parked_until) WHERE parked_until IS NOT NULL
+
+-- name: n_expires
+CREATE INDEX {n_expires} ON {notes}(expires) WHERE expires IS NOT NULL
+
+-- name: message_added
+CREATE TRIGGER {message_added} AFTER INSERT ON {messages} BEGIN
+    INSERT INTO {places} VALUES(NEW.group_id,NEW.rank,NEW.due,NEW.seq,NEW."key");
+END
+
+-- name: message_deleted
+CREATE TRIGGER {message_deleted} AFTER DELETE ON {messages} BEGIN
+    DELETE FROM {places} WHERE {is_place_of(OLD)};
+    DELETE FROM {notes} WHERE seq=OLD.seq;
+END
 
 -- name: groups
 -- The groups that have messages or are paused.
@@ -71,7 +96,19 @@ CREATE TABLE {groups}(
     turn INT NOT NULL DEFAULT 0,  -- The group with the smallest turn is claimed next.
     paused INT NOT NULL DEFAULT 0,
     waits_for TEXT,  -- the prefix of the limit that it waits for
-    asked REAL  -- until when a claim asks for this waiting group (queue/asks.sql)
+    asked REAL,  -- until when a claim asks for this waiting group (queue/asks.sql)
+    head INT,  -- the seq of its first message, or NULL
+    head_due REAL,
+    -- Its lease, or NULL in these four columns. One that has ended stays until the group is claimed again.
+    token TEXT,
+    lease_end REAL,  -- The lease is still live at this moment.
+    leased INT,  -- the seq of the first message that it covers
+    newest INT,  -- Only a run has this: the highest seq in the queue at its claim.
+    -- The place up to which a run reaches (queue/runs.sql).
+    last_rank INT,
+    last_due REAL,
+    last_seq INT,
+    is_whole INT  -- 1 while a run has all the messages of its claim
 )
 
 -- name: g_ready
@@ -93,6 +130,23 @@ CREATE INDEX {g_wait} ON {groups}(waits_for,priority DESC,turn) WHERE waits_for 
 
 -- name: g_asked
 CREATE INDEX {g_asked} ON {groups}(group_id) WHERE asked IS NOT NULL
+
+-- name: g_running
+-- The groups that have a lease.
+CREATE INDEX {g_running} ON {groups}(group_id,lease_end) WHERE lease_end IS NOT NULL
+
+-- name: g_paused
+CREATE INDEX {g_paused} ON {groups}(group_id) WHERE paused=1
+
+-- name: interrupted
+-- Note the attempts of a lease that ends without a settlement: by the next claim, or by the fragment `interrupt`.
+CREATE TRIGGER {interrupted} AFTER UPDATE OF last_claimed_at ON {groups} WHEN OLD.leased IS NOT NULL BEGIN
+    INSERT INTO {notes}(seq,group_id,attempts)
+    SELECT OLD.leased,OLD.group_id,1
+    UNION ALL
+    SELECT k.seq,k.group_id,1 FROM {run_of(OLD)} AND k.seq<>OLD.leased
+    ON CONFLICT(seq) DO UPDATE SET attempts=attempts+1;
+END
 
 -- name: state
 -- It has one row.
@@ -318,32 +372,3 @@ CREATE TABLE {imports}(
     digest TEXT NOT NULL,  -- of these rows, see core/producers/bookmark.pxi
     used_at REAL NOT NULL
 ) WITHOUT ROWID
-
--- name: followers
--- The messages behind the head of each run, until they get leases of their own (queue/followers.sql).
-CREATE TABLE {followers}(
-    head INTEGER PRIMARY KEY,
-    group_id TEXT NOT NULL,
-    token TEXT NOT NULL,
-    until REAL NOT NULL,  -- when the lease of the head ends
-    needs_leases INT,  -- only its claim uses this
-    seqs TEXT  -- a JSON list
-)
-
--- name: f_group
-CREATE UNIQUE INDEX {f_group} ON {followers}(group_id)
-
--- name: f_token
-CREATE UNIQUE INDEX {f_token} ON {followers}(token)
-
--- name: followers_lease
--- Deleting the row of a run gives each follower its attempt, and its lease if the head still has one. The INSERT
--- always conflicts, as in claim_heads.
-CREATE TRIGGER {followers_lease} AFTER DELETE ON {followers} BEGIN
-    INSERT INTO {messages}(seq,group_id,event,locked_by)
-    SELECT value,'','',iif({head_holds(OLD)},OLD.token,NULL) FROM json_each(OLD.seqs)
-    WHERE (SELECT 1 FROM {messages} WHERE seq=value)  -- A join could scan the table.
-    ON CONFLICT(seq) DO UPDATE SET attempts=attempts+1
-        ,locked_by=ifnull(excluded.locked_by,locked_by)
-        ,lock_expiry=iif(excluded.locked_by IS NULL,lock_expiry,OLD.until);
-END

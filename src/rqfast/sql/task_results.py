@@ -36,6 +36,6 @@ def save_result(task: str, result: str, now: float, keep: float, longest: float 
     return [[_SAVE, task, result, now, keep], [_DELETE_OLD, now, now, max(longest, KEEP_RESULTS)]]
 
 
-def waiting_task(messages: str) -> str:
+def waiting_task(messages: str, places: str) -> str:
     """Return the query for a task by its id. It runs in the user's transaction, which alone sees a new task."""
-    return f"SELECT event FROM {messages} WHERE key=?"
+    return f"SELECT event FROM {messages} WHERE seq=(SELECT min(seq) FROM {places} WHERE key=?)"

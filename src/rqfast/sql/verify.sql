@@ -19,13 +19,34 @@ NOT EXISTS(SELECT 1 FROM {groups} g INDEXED BY {g_key} WHERE g.group_id=m.group_
 
 -- fragment: drained
 -- Group g is empty and not paused.
-g.paused=0 AND NOT EXISTS(SELECT 1 FROM {messages} m INDEXED BY {m_head} WHERE m.group_id=g.group_id)
+g.paused=0 AND NOT EXISTS(SELECT 1 FROM {places} m WHERE m.group_id=g.group_id)
 
 -- fragment: too_late
--- Groups with a future ready_at that is later than the right one, which is {x}.
+-- Groups with a future ready_at that is later than the right one.
 SELECT r,id,at,due
-FROM (SELECT rowid AS r,group_id AS id,ready_at AS at,{x} AS due FROM {groups})
+FROM (SELECT rowid AS r,group_id AS id,ready_at AS at,{ready_at(g)} AS due FROM {groups} g)
 WHERE due<>{EMPTY} AND at<>{LIMITED} AND at>max(due,{t})
+
+-- fragment: without_place
+FROM {messages} m WHERE NOT EXISTS(SELECT 1 FROM {places} WHERE {is_place_of(m)} AND "key" IS m."key")
+
+-- fragment: stray_places
+-- Places whose message does not exist, or belongs elsewhere.
+FROM {places} k WHERE NOT EXISTS(
+    SELECT 1 FROM {messages} m WHERE m.seq=k.seq AND (m.group_id,m.rank,{due_of(m)})=(k.group_id,k.rank,k.due)
+)
+
+-- fragment: wrong_heads
+FROM {groups} g WHERE NOT ({drained}) AND (head,head_due) IS NOT (SELECT k.seq,k.due {first_of(g.group_id)})
+
+-- fragment: broken_leases
+-- Leases without a token, an end or a message. One without an end would block its group forever.
+FROM {groups} g WHERE NOT ({drained}) AND coalesce(token,lease_end,leased) IS NOT NULL AND (
+    token IS NULL OR typeof(lease_end)<>'real' OR (SELECT group_id FROM {messages} WHERE seq=leased) IS NOT group_id
+)
+
+-- fragment: stray_notes
+FROM {notes} n WHERE NOT EXISTS(SELECT 1 FROM {messages} WHERE seq=n.seq)
 
 -- fragment: waits_in_vain
 -- Group g waits for a limit that lets no group continue. The timers free the groups of one that has ended.
@@ -80,10 +101,16 @@ g.waits_for IS NOT NULL AND g.paused=0
     WHERE ifnull(next_timer,{NEVER})>x
 )}
 
+-- name: place_missing
+{found(SELECT seq AS subject, group_id AS a, NULL AS b {without_place})}
+
+-- name: place_stray
+{found(SELECT seq AS subject, group_id AS a, NULL AS b {stray_places})}
+
 -- name: group_missing
 {found(
     SELECT m.group_id AS subject, count(*) AS a, min(m.seq) AS b
-    FROM {messages} m INDEXED BY {m_head}
+    FROM {places} m
     WHERE {without_row}
     GROUP BY m.group_id
 )}
@@ -98,7 +125,7 @@ g.waits_for IS NOT NULL AND g.paused=0
 -- name: group_late
 {found(
     SELECT id AS subject, CAST(at AS TEXT) AS a,due AS b
-    FROM ({too_late({ready_at})})
+    FROM ({too_late})
 )}
 
 -- name: group_waits
@@ -126,36 +153,32 @@ g.waits_for IS NOT NULL AND g.paused=0
         OR g.turn>s.turn
 )}
 
--- name: group_leases
--- Skip parked messages, as the rest of their run may be locked. Skip groups with only leases of harel, whose workers
--- each have their own clock.
-{found(
-    SELECT l.group_id AS subject, count(*) AS a, min(l.seq)||' and '||max(l.seq) AS b
-    FROM {messages} l INDEXED BY {m_lock}
-    WHERE l.locked_by IS NOT NULL AND l.locked_by<>{PARKED} AND l.lock_expiry>={t}
-    GROUP BY l.group_id
-    HAVING count(*)>1
-        AND max(l.locked_by GLOB '~*')
-        AND (min(l.locked_by)<>max(l.locked_by) OR NOT min({is_run(l)}))  -- They are not one run.
-)}
+-- name: group_head
+{found(SELECT group_id AS subject, head AS a, (SELECT k.seq {first_of(g.group_id)}) AS b {wrong_heads})}
+
+-- name: group_lease
+{found(SELECT group_id AS subject, leased AS a, NULL AS b {broken_leases})}
 
 -- name: message_lock
--- Such a lock never expires, so the message is stuck.
+-- Such a parking never ends, so the message is stuck.
 {found(
-    SELECT l.seq AS subject, l.group_id AS a, NULL AS b
-    FROM {messages} l INDEXED BY {m_lock}
-    WHERE l.locked_by IS NOT NULL AND typeof(l.lock_expiry) NOT IN ('real','integer')
+    SELECT seq AS subject, group_id AS a, NULL AS b
+    FROM {notes} INDEXED BY {n_parked}
+    WHERE parked_until IS NOT NULL AND typeof(parked_until)<>'real'
 )}
 
 -- name: message_value
 {found(
-    SELECT seq AS subject, group_id AS a, CAST(attempts AS TEXT) AS b
-    FROM {messages}
-    WHERE typeof(attempts)<>'integer'
+    SELECT m.seq AS subject, m.group_id AS a, CAST(ifnull(attempts,0) AS TEXT) AS b
+    FROM {messages} m LEFT JOIN {notes} n ON n.seq=m.seq
+    WHERE typeof(attempts) NOT IN ('integer','null')
         OR attempts<0
         OR typeof(rank)<>'integer'
-        OR typeof(due) NOT IN ('real','integer')
+        OR typeof(ifnull(n.due,m.due)) NOT IN ('real','integer')
 )}
+
+-- name: notes_left
+{found(SELECT seq AS subject, NULL AS a, NULL AS b {stray_notes})}
 
 -- name: dead_again
 {found(
@@ -209,6 +232,24 @@ WHERE NOT EXISTS(SELECT 1 FROM {messages} m WHERE m.seq={steps}.seq)
 
 -- Repairs. Each has its own guard and can be repeated. Repeat those with a LIMIT until nothing is left.
 
+-- name: mend_place_missing
+REPLACE INTO {places} SELECT group_id,rank,{due_of(m)},seq,"key" {without_place} ORDER BY seq LIMIT 5000
+
+-- name: mend_place_stray
+DELETE FROM {places} WHERE (group_id,rank,due,seq) IN (
+    SELECT group_id,rank,due,seq {stray_places} ORDER BY group_id,rank,due,seq LIMIT 5000
+)
+
+-- name: mend_notes_left
+DELETE FROM {notes} WHERE seq IN (SELECT seq {stray_notes} ORDER BY seq LIMIT 5000)
+
+-- name: mend_group_head
+INSERT INTO {refreshing} SELECT group_id {wrong_heads} ORDER BY rowid LIMIT 5000
+
+-- name: mend_group_lease
+UPDATE {groups} SET {no_lease},ready_at=paused*ready_at
+WHERE rowid IN (SELECT rowid {broken_leases} ORDER BY rowid LIMIT 5000)
+
 -- name: mend_group_missing
 -- Restore a group with the highest priority of its dead letters.
 INSERT OR IGNORE INTO {groups}(group_id,priority,turn)
@@ -219,7 +260,7 @@ SELECT
     ),0)),
     (SELECT fresh FROM {state})
 FROM (
-    SELECT m.group_id AS id FROM {messages} m INDEXED BY {m_head}
+    SELECT m.group_id AS id FROM {places} m
     WHERE {without_row}
     GROUP BY m.group_id
     ORDER BY min(m.seq),m.group_id LIMIT 5000
@@ -230,7 +271,7 @@ DELETE FROM {groups} WHERE rowid IN (SELECT g.rowid FROM {groups} g WHERE {drain
 
 -- name: mend_group_late
 -- Early is safe. The next claim that finds too little corrects it.
-UPDATE {groups} SET ready_at=0 WHERE rowid IN (SELECT r FROM ({too_late({ready_at})}) ORDER BY r LIMIT 5000)
+UPDATE {groups} SET ready_at=0 WHERE rowid IN (SELECT r FROM ({too_late}) ORDER BY r LIMIT 5000)
 
 -- name: mend_group_waits
 UPDATE {groups} SET ready_at=0, waits_for=NULL
@@ -340,8 +381,14 @@ SELECT seq, * FROM {replayed} {page_by(seq)}
 -- name: page_reports
 SELECT digest, * FROM {reports} {page_by(digest)}
 
--- name: page_followers
-SELECT token, * FROM {followers} {page_by(token)}
+-- name: page_notes
+-- key: number
+SELECT seq, * FROM {notes} {page_by(seq)}
+
+-- name: page_places
+-- The places of a group are one row.
+SELECT group_id, count(*) AS places, total(seq) AS seqs, total(rank) AS ranks, total(due) AS times FROM {places}
+WHERE {in_page(group_id)} GROUP BY group_id ORDER BY group_id LIMIT :rows
 
 -- name: page_limits
 SELECT prefix, * FROM {limits} {page_by(prefix)}

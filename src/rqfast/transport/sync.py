@@ -510,7 +510,7 @@ class Transport(Generic[T]):
             with_statements: Your own SQL statements that commit with it. See `publish`.
 
         Raises:
-            LeaseLost: The message was claimed by another worker, released or already settled; nothing was changed.
+            LeaseLost: The group was claimed again or released, or the message was already settled; nothing was changed.
             StatementError: One of `with_statements` failed; nothing was applied, and the lease stays valid.
 
         Example:
@@ -548,8 +548,8 @@ class Transport(Generic[T]):
     def extend(self, lease: Lease[Any], visibility: Duration) -> float:
         """Let the lease end `visibility` seconds from now. Set `lease.expires_at` and return it.
 
-        A lease that has already ended can be extended as long as no other message of the group is running.
-        If the group has a limit, this raises `LeaseLost`, because another group may have taken its place.
+        A lease that has already ended can be extended until its group is claimed again. But that raises `LeaseLost` if
+        a message of the group is retrying, or if the group has a limit, because another group may have taken its place.
         """
         self._settle(self._operations.extend(lease, visibility))
         return lease.expires_at

@@ -42,8 +42,16 @@ CHECKS = (
         ("mend_state_timer",), "corrected the time of the next timer",
     ),
     Check(
+        "place_missing", "message", "has no place in the order of group {a}, so it cannot be claimed",
+        ("mend_place_missing", "mend_group_missing", "mend_group_head"), "gave each message its place",
+    ),
+    Check(
+        "place_stray", "message", "is not in group {a}, but has a place there", ("mend_place_stray", "mend_group_head"),
+        "deleted the places without a message",
+    ),
+    Check(
         "group_missing", "group", "has {a} messages, starting with message {b}, but no row, so they cannot be claimed",
-        ("mend_group_missing",), "restored the rows of {n}",
+        ("mend_group_missing", "mend_group_head"), "restored the rows of {n}",
     ),
     Check(
         "group_empty", "group", "has a row but no messages", ("mend_group_empty",),
@@ -67,14 +75,22 @@ CHECKS = (
         "moved the turn of the queue ahead of all groups",
     ),
     Check(
-        "group_leases", "group", "has {a} running messages at once ({b})", (), "",
-        "release the group, so that its workers lose their leases",
+        "group_head", "group", "records {a} as its first message, but it is {b} or has another due time",
+        ("mend_group_head",), "corrected the first message of {n}",
+    ),
+    Check(
+        "group_lease", "group", "has a lease without a token, an end or its message ({a})", ("mend_group_lease",),
+        "ended the broken lease of {n}",
     ),
     Check(
         "message_lock", "message", "of group {a} has a lock that never ends", (), "",
         "release its group or delete the message",
     ),
     Check("message_value", "message", "of group {a} has invalid attempts ({b}), or an invalid rank or due time"),
+    Check(
+        "notes_left", "message", "has notes of its attempts or its expiry, but does not exist", ("mend_notes_left",),
+        "deleted the notes of messages that do not exist",
+    ),
     Check(
         "dead_again", "dead letter", "of group {a} is also a message of group {b}", (), "",
         "drop the dead letter or delete the message",

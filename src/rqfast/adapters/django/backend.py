@@ -246,8 +246,9 @@ class RqfastBackend(BaseTaskBackend):
         if found and found[0].state == "dead":
             return self._result(_given_up(found[0]))
         if (connection := self._transaction()) is not None:
-            messages = table_names(self._queue())["messages"]
-            for (event,) in connection.execute(waiting_task(messages), [result_id]).fetchall():
+            names = table_names(self._queue())
+            query = waiting_task(names["messages"], names["places"])
+            for (event,) in connection.execute(query, [result_id]).fetchall():
                 return self._result(json.loads(unpack_event(event)))
         raise TaskResultDoesNotExist(result_id)
 

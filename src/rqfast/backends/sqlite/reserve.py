@@ -26,7 +26,7 @@ from .errors import NoRoom, disk_full, is_full
 from .space import MB, Pages, Sql, Volume, pragma, read_pages, read_volume, setting
 from .wal import MAX_BACK_OFF, empty_log, next_attempt
 
-# The reserve of a large volume, in bytes. A claim of the largest event needs half of it.
+# The reserve of a large volume, in bytes. A dead letter of the largest event needs half of it.
 MAX_RESERVE = 64 * MB
 # No transaction adds pages to this last room, so that messages, dead letters and the history can still be deleted.
 FLOOR = MB // 4
@@ -139,7 +139,7 @@ class Reserve:
         return spare < 0
 
     def note_event(self, size: int) -> None:
-        """Keep enough room from now on to claim an event of this size."""
+        """Keep enough room from now on to copy an event of this size."""
         self._largest_event = max(self._largest_event, size)
 
     def write(self, db: sqlite3.Connection, load: Load, steps: Steps) -> None:
@@ -242,7 +242,7 @@ class Reserve:
         keep = max(FLOOR, int(load.share * reserve_of(volume)))
         if load.share < NEW or load.is_queue or self._statements is None:
             return keep
-        # A claim writes the event again, into the log and into new pages of the file.
+        # A dead letter or the history has a copy of the event, in the log and in new pages of the file.
         keep = max(keep, 2 * max(self._largest_event, load.size // load.rows) + FLOOR)
         for (messages,) in db.execute(self._statements.space["messages_to_copy"]).fetchall():
             keep += min((messages + load.rows) * HISTORY_BYTES, volume.file + volume.log)

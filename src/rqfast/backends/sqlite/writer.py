@@ -24,6 +24,8 @@ MAX_LOG = 64 * MB
 IMPORT_ROWS = 1000
 # In a file with fewer bytes in use, a larger cache and log would cost an import more than they save.
 MIN_IMPORT_FILE = 16 * MB
+# The most messages in the runs of one claim on a tight volume.
+TIGHT_RUNS = 1000
 
 
 def _prepare(
@@ -83,12 +85,12 @@ class SqliteWriter:
 
     def __init__(self, path: str, statements: Statements, synchronous: str, busy_timeout: float) -> None:
         self._is_file = path != ":memory:"
-        self._statements = statements
         self._busy_timeout = busy_timeout
         self._checkpoint = AutoCheckpoint(path, synchronous)
         self._cache = PageCache()
         prepare = partial(_prepare, self._is_file, synchronous, self._checkpoint.pages, busy_timeout)
         self.connection: Connection = Connection(path, busy_timeout, prepare)
+        self._statements = statements
         self.reserve: Reserve = Reserve(path, statements)
         self.shrinker: Shrinker = Shrinker(path, self._checkpoint.usual_size)
         self.statement_index: int = -1
@@ -145,7 +147,7 @@ class SqliteWriter:
                 # usual cache, not for the larger one of an import.
                 self._cache.restore(db)
                 begin = partial(self.connection.begin, for_lock)
-                execute = partial(self._execute, db, self._leasing_at_once(program), rows)
+                execute = partial(self._execute, db, self._with_short_runs(program), rows)
                 self.reserve.write(db, _load(adds), Steps(begin, execute, partial(_commit, db, rows)))
         except BaseException:
             is_import = False
@@ -161,14 +163,14 @@ class SqliteWriter:
             self.shrinker.watch(db)
         return rows[:-1]
 
-    def _leasing_at_once(self, program: list[list[Any]]) -> list[list[Any]]:
-        """Return the program with claims that lease every message of their runs, not only the first.
+    def _with_short_runs(self, program: list[list[Any]]) -> list[list[Any]]:
+        """Return the program with a lower `count` for each run_pick.
 
-        Otherwise, a later nack would have to write those leases, and might not fit on a tight volume. A claim that does
-        not fit can take fewer messages, but a nack cannot.
+        If a run ends without its acks, each of its messages gets a row in the notes. That must fit, or its group could
+        never be claimed again.
         """
-        leases = self._statements.queue["run_claim_leases"]
-        return [[*statement[:2], True] if statement[0] == leases else statement for statement in program]
+        pick = self._statements.queue["run_pick"]
+        return [[*one[:4], min(one[4], TIGHT_RUNS), *one[5:]] if one[0] == pick else one for one in program]
 
     def _execute(self, db: sqlite3.Connection, program: list[list[Any]], rows: list[Any]) -> None:
         rows.clear()

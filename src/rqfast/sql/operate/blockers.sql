@@ -3,9 +3,6 @@
 -- row: selection
 first, end, min_priority
 
--- fragment: depth_of
-(SELECT count(*) FROM {messages} k INDEXED BY {m_head} WHERE k.group_id={x})
-
 -- name: groups_unserved_in
 -- parameters: now, names, prefixes, count, ranges, pauses
 -- short: chosen=c least=p part=r
@@ -27,14 +24,16 @@ ORDER BY {depth_of(g.group_id)} DESC,g.group_id LIMIT :count
 SELECT id FROM (
     SELECT group_id AS id FROM {groups} INDEXED BY {g_due} WHERE ready_at={PAUSED} AND ready_at<>0
     UNION
-    SELECT m.group_id FROM {messages} m INDEXED BY {m_lock}
-    WHERE m.locked_by IS NOT NULL AND m.lock_expiry>={look_at}
-        AND (m.locked_by={PARKED} OR m.attempts>1)  -- A group that fails stays in the list during its next attempt.
-        AND (NOT {sleeps(m)} OR {depth_of(m.group_id)}>1)  -- A sleep only blocks the messages behind it.
+    SELECT group_id FROM {parked_at({look_at})}
+        AND (NOT {sleeps({notes})} OR {depth_of({notes}.group_id)}>1)  -- A sleep only blocks the messages behind it.
+    UNION
+    -- A group that fails stays in the list during its next attempt.
+    SELECT group_id FROM {groups} INDEXED BY {g_running}
+    WHERE lease_end>={look_at} AND (SELECT attempts FROM {notes} WHERE seq=leased)>0
     UNION
     SELECT value FROM json_each(:names)
 )
-WHERE EXISTS(SELECT 1 FROM {messages} k INDEXED BY {m_head} WHERE k.group_id=id)
+WHERE EXISTS(SELECT 1 FROM {places} k WHERE k.group_id=id)
 ORDER BY {depth_of(id)} DESC,id LIMIT :count
 
 -- name: paused_among

@@ -18,27 +18,12 @@
 --
 -- parameters: lane
 
--- fragment: running
--- True if message {x} has a live lease and is not parked.
-({x}.locked_by IS NOT NULL AND {x}.locked_by<>{PARKED} AND {x}.lock_expiry>={t})
-
 -- fragment: picked
 -- The list that this step saved, as a table.
 json_each({noted(picked)})
 
--- name: operate_followers
--- parameters: _, groups, seq
--- Lease the followers in the groups of the call, or in that of its message, so that they count as running.
-DELETE FROM {followers} INDEXED BY {f_group} WHERE group_id IN (
-    SELECT value FROM json_each(:groups) UNION ALL SELECT group_id FROM {messages} WHERE seq=:seq
-)
-
--- name: operate_all_followers
-DELETE FROM {followers}
-
 -- name: operate_ready
--- Same as groups_ready, for the saved groups.
-UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at} WHERE group_id IN (SELECT value FROM {picked})
+INSERT INTO {refreshing} SELECT value FROM {picked}
 
 -- name: operate_drain
 {drain}

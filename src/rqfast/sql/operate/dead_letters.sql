@@ -3,13 +3,13 @@
 -- parameters: lane, group, seqs, lowest_seq, highest_seq, step_size
 
 -- operation: redrive
-redrive_pick_all, redrive_insert, redrive_groups, redrive_ready, redrive_delete
+redrive_pick_all, redrive_insert, redrive_notes, redrive_groups, redrive_ready, redrive_delete
 
 -- operation: redrive_group
-redrive_pick_group, redrive_insert, redrive_groups, redrive_ready, redrive_delete
+redrive_pick_group, redrive_insert, redrive_notes, redrive_groups, redrive_ready, redrive_delete
 
 -- operation: redrive_seqs
-redrive_pick_seqs, redrive_insert, redrive_groups, redrive_ready, redrive_delete
+redrive_pick_seqs, redrive_insert, redrive_notes, redrive_groups, redrive_ready, redrive_delete
 
 -- fragment: redrive_pick
 -- parameters: lane, group, _, after, began_at, step_size
@@ -45,12 +45,20 @@ UPDATE {lane} SET (done,picked)=(
 WHERE lane=:lane
 
 -- fragment: picked_rows
--- The saved rows of the table {x}, as d. A replay uses this fragment and the next three for the history.
+-- The saved rows of the table {x}, as d. A replay uses this fragment and the next four for the history.
 {picked} j CROSS JOIN {x} d NOT INDEXED ON d.seq=j.value
 
 -- fragment: return_messages
--- Keep seqs and due times, so they come in their old order, before newer messages. They also keep the column {x}.
-INSERT INTO {messages}({fields()},due,{x}) SELECT {fields(d.)},d.due,d.{x}
+-- Keep seqs and due times, so they come in their old order, before newer messages.
+INSERT INTO {messages}({fields()},due) SELECT {fields(d.)},d.due FROM {picked_rows({x})}
+
+-- fragment: return_notes
+-- Keep the error and the expiry that the query {x} has for them. They are not part of a run that their group has now.
+INSERT INTO {notes}(seq,group_id,error,expires,valid_until,outside)
+SELECT seq,group_id,error,expires,expires,run FROM (
+    SELECT *,(SELECT token FROM {groups} WHERE group_id=r.group_id AND newest IS NOT NULL) AS run FROM ({x}) r
+)
+WHERE coalesce(error,expires,run) IS NOT NULL
 
 -- fragment: return_groups
 -- A deleted group returns with the highest priority of its rows.
@@ -67,14 +75,16 @@ WHERE seq IN (SELECT value FROM {picked})
     AND seq BETWEEN (SELECT min(value) FROM {picked}) AND (SELECT max(value) FROM {picked})
 
 -- name: redrive_insert
-{return_messages(error)} FROM {picked_rows({dead})}
+{return_messages({dead})}
+
+-- name: redrive_notes
+{return_notes(SELECT d.seq,d.group_id,d.error,NULL AS expires FROM {picked_rows({dead})})}
 
 -- name: redrive_groups
 {return_groups({dead})}
 
 -- name: redrive_ready
-UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at}
-WHERE group_id IN (SELECT d.group_id FROM {picked_rows({dead})})
+INSERT INTO {refreshing} SELECT DISTINCT (SELECT group_id FROM {dead} WHERE seq=value) FROM {picked}
 
 -- name: redrive_delete
 {delete_picked({dead})}

@@ -4,60 +4,42 @@
 -- The seq of the last published message.
 SELECT {last_seq}
 
+-- fragment: stored_columns
+{fields(m.)},m.attempts,m.due,m.priority,m.error,{steps_of(m.seq)}
+
 -- name: peek
 -- parameters: group, count
 -- The messages of a group, in claim order.
-SELECT {fields(k.)},k.attempts+(k.seq IN (SELECT seq FROM {following} WHERE group_id={unwrap(:group)})),k.due
-    ,(SELECT max(priority,0) FROM {groups} INDEXED BY {g_key} WHERE group_id={unwrap(:group)})
-    ,k.error,{steps_of(k.seq)},nullif(k.expires,{OVERDUE})
-FROM {messages} k INDEXED BY {m_head}
-WHERE k.group_id={unwrap(:group)}
-ORDER BY k.rank,k.due,k.seq LIMIT :count
-
--- fragment: as_follower
--- Reads {x} from the row of message m among the followers of runs, which most messages lack.
-(SELECT {x} FROM {following} f WHERE f.group_id=m.group_id AND f.seq=m.seq)
+SELECT {stored_columns},nullif(expires,{OVERDUE}) FROM {queued} m WHERE group_id={unwrap(:group)}
+ORDER BY rank,due,seq LIMIT :count
 
 -- fragment: find_in
--- Messages m with their state, token and reached limit. {x} finds them, and their group as s. A ready message with
--- such a limit is delayed.
-SELECT {fields(m.)},m.attempts+{as_follower(count(*))},m.due,max(s.priority,0),m.error,{steps_of(m.seq)}
+-- The messages whose seqs the query {x} returns, with their state, token and reached limit. A ready message with such a
+-- limit is delayed. Only the limits of their groups are counted.
+{with_reached(lim.prefix IN (SELECT substr(its_group,1,size) FROM chosen CROSS JOIN {limit_sizes}))}
+,chosen(its_seq,its_group) AS MATERIALIZED ({x})
+SELECT {stored_columns}
     ,CASE
-        WHEN m.locked_by IS NOT NULL AND m.lock_expiry>={look_at} THEN iif(m.locked_by={PARKED},'retrying','running')
-        WHEN {as_follower(f.is_held AND f.until>={look_at})} THEN 'running'
-        WHEN s.paused THEN 'paused'
+        WHEN m.lease_end>={look_at} THEN 'running'
+        WHEN m.parked_until>={look_at} THEN 'retrying'
+        WHEN g.paused OR NOT {going} THEN 'paused'
         WHEN m.due>{look_at} THEN 'delayed'
-        WHEN m.seq=s.seq AND s.until<{look_at} IS NOT 0 THEN 'ready'  -- It is the head, and the group has no live lock.
+        WHEN m.seq=g.head AND NOT {live({look_at})} THEN 'ready'
         ELSE 'waiting'
     END
-    ,ifnull(m.locked_by,{as_follower(iif(f.is_held,f.token,NULL))})
-    ,nullif(m.expires,{OVERDUE}),{reached_by(m.group_id)},{sleeps(m)}
-FROM {messages} m {x}
-ORDER BY m.seq LIMIT :count
-
--- fragment: with_limits_of
--- Count only the limits of the messages {x}.
-{with_reached(lim.prefix IN (SELECT substr(group_id,1,size) FROM (SELECT group_id {x}) CROSS JOIN {limit_sizes}))}
-
--- fragment: first_with_key
--- True for the first messages m with the key. The index has them by group, so without the bound SQLite would compute
--- the state of all before it sorts them.
-m."key"={unwrap(:key)} AND m.seq<=(
-    SELECT max(seq) FROM (
-        SELECT seq FROM {messages} INDEXED BY {m_key} WHERE "key"={unwrap(:key)} ORDER BY seq LIMIT :count
-    )
-)
+    ,m.token,nullif(m.expires,{OVERDUE}),{reached_by(m.group_id)},{sleeps(m)}
+FROM chosen CROSS JOIN {queued} m
+ON (m.group_id,m.rank,m.due,m.seq)=(SELECT p.group_id,p.rank,{due_of(p)},p.seq FROM {messages} p WHERE p.seq=its_seq)
+CROSS JOIN {groups} g INDEXED BY {g_key} ON g.group_id=m.group_id
+ORDER BY m.seq
 
 -- name: find
 -- parameters: now, key, count
--- Without unlikely(), SQLite reads all groups if the statistics show only one or two.
-{with_limits_of(FROM {messages} INDEXED BY {m_key} WHERE "key"={unwrap(:key)})}
-{find_in(INDEXED BY {m_key} CROSS JOIN {shown} s ON unlikely(s.group_id=m.group_id) WHERE {first_with_key})}
+{find_in(SELECT seq,group_id FROM {places} INDEXED BY {p_key} WHERE "key"={unwrap(:key)} ORDER BY seq LIMIT :count)}
 
 -- name: find_seq
 -- parameters: now, seq, count
-{with_limits_of(FROM {messages} WHERE seq={unwrap(:seq)})}
-{find_in(CROSS JOIN {shown} s ON s.group_id=m.group_id WHERE m.seq={unwrap(:seq)})}
+{find_in(SELECT seq,group_id FROM {messages} WHERE seq={unwrap(:seq)} ORDER BY seq LIMIT :count)}
 
 -- fragment: dead_rows
 SELECT {fields(d.)},d.attempts,d.due,d.priority,d.error,{steps_of(d.seq)},d.reason,d.died_at,d.traceback

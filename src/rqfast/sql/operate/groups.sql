@@ -1,12 +1,13 @@
--- Pages of groups, in several orders. `listed` (states.sql) has a row for each group.
+-- Pages of groups, by name or in another order. `listed` (states.sql) has a row for each group. Usually few groups are
+-- running, retrying or paused, so each of these states has its own statements, which begin at an index.
 --
--- parameters: now, state, after_key, after_group, count, bounds, pauses
+-- parameters: now, state, after_key, after_group, count, bounds, pauses, order, marked
 
 -- fragment: state_of
 -- The state that an operator sees for a group.
 CASE
     WHEN paused THEN 'paused'
-    WHEN until>={look_at} THEN iif(token={PARKED},'retrying','running')
+    WHEN until>={look_at} THEN iif(token IS NULL,'retrying','running')
     WHEN due>{look_at} OR {reached_by(group_id)} NOTNULL THEN 'delayed'
     ELSE 'ready'
 END
@@ -26,41 +27,80 @@ CROSS JOIN listed s ON s.group_id=page.id
 LEFT JOIN reached ON reached.prefix=iif(page.state='delayed' AND s.due<={look_at},{reached_by(page.id)},NULL)
 ORDER BY page.key,page.id
 
--- fragment: groups_page
--- {x} is the sort key. Every group within the bounds is read.
+-- fragment: sort_key
+CASE :order
+    WHEN 'oldest' THEN ifnull(seq,9223372036854775807)  -- Empty groups come last.
+    WHEN 'depth' THEN -depth
+    WHEN 'attempts' THEN -attempts
+    -- Paused and failing groups first, each part by age. The highest bit marks the others. ~(3<<62) is the largest seq.
+    ELSE ((paused OR token IS NULL AND until>=:now AND NOT sleeping) IS NOT 1)<<62|ifnull(seq,~(3<<62))
+END
+
+-- fragment: page_size
+-- A pause of the queue or of a subscription leaves no mark in a group's row. So for the state 'paused', two statements
+-- are sent, and one returns nothing. :marked is true for the one that reads only the marked groups.
+:count*(:state IS NOT 'paused' OR :marked=(:pauses IS NULL AND {going}))
+
+-- fragment: sorted
+-- A page of the query {x}, which has rows of `listed` with their id. It reads all of them within the bounds.
 {with_details(
-    SELECT group_id AS id, {x} AS key, {state_of} AS state FROM listed
-    WHERE group_id>=:bounds->>{bounds.first} AND group_id<:bounds->>{bounds.end} AND {in_state}
+    SELECT id, {sort_key} AS key, {state_of} AS state FROM ({x})
+    WHERE id>=:bounds->>{bounds.first} AND id<:bounds->>{bounds.end} AND {in_state}
         AND (:after_group IS NULL OR (key,id)>(
             -- If the caller does not know the key of that group, use its current one.
-            coalesce(:after_key,(SELECT {x} FROM listed WHERE group_id={unwrap(:after_group)}))
+            coalesce(:after_key,(SELECT {sort_key} FROM listed WHERE group_id={unwrap(:after_group)}))
             ,{unwrap(:after_group)}
         ))
-    ORDER BY key,id LIMIT :count
+    ORDER BY key,id LIMIT {page_size}
 )}
 
--- name: groups_oldest
--- Empty groups come last.
-{groups_page(coalesce(seq,9223372036854775807))}
-
--- name: groups_depth
-{groups_page(-depth)}
-
--- name: groups_attempts
-{groups_page(-coalesce(attempts,0))}
-
--- name: groups_name
--- This follows the index, and ends with the page.
+-- fragment: by_name
+-- This follows the index of {x}, and ends with the page.
 {with_details(
-    SELECT group_id AS id, 0 AS key, {state_of} AS state FROM listed
-    WHERE group_id>=max(:bounds->>{bounds.first},ifnull({unwrap(:after_group)},''))
-        AND group_id<:bounds->>{bounds.end} AND group_id IS NOT {unwrap(:after_group)} AND {in_state}
-    ORDER BY id LIMIT :count
+    SELECT id, 0 AS key, {state_of} AS state FROM ({x})
+    WHERE id>=max(:bounds->>{bounds.first},ifnull({unwrap(:after_group)},''))
+        AND id<:bounds->>{bounds.end} AND id IS NOT {unwrap(:after_group)} AND {in_state}
+    ORDER BY id LIMIT {page_size}
 )}
 
--- name: groups_blocked
--- Paused and failing groups first, each part by age. The highest bit marks the others. ~(3<<62) is the largest seq.
-{groups_page(((paused OR token={PARKED} AND until>=:now AND NOT sleeping) IS NOT 1)<<62|ifnull(seq,~(3<<62)))}
+-- fragment: found_in
+SELECT c.group_id AS id,l.* FROM {x} CROSS JOIN listed l ON l.group_id=c.group_id
+
+-- fragment: all_groups
+SELECT group_id AS id,* FROM listed
+
+-- fragment: running_groups
+{found_in({groups} c INDEXED BY {g_running})} WHERE c.lease_end>={look_at}
+
+-- fragment: retrying_groups
+{found_in({notes} c INDEXED BY {n_parked})} WHERE c.parked_until>={look_at} AND c.seq=+parked_seq
+
+-- fragment: paused_groups
+{found_in({groups} c INDEXED BY {g_paused})} WHERE c.paused=1
+
+-- name: groups_all_sorted
+{sorted({all_groups})}
+
+-- name: groups_all_by_name
+{by_name({all_groups})}
+
+-- name: groups_running_sorted
+{sorted({running_groups})}
+
+-- name: groups_running_by_name
+{by_name({running_groups})}
+
+-- name: groups_retrying_sorted
+{sorted({retrying_groups})}
+
+-- name: groups_retrying_by_name
+{by_name({retrying_groups})}
+
+-- name: groups_paused_sorted
+{sorted({paused_groups})}
+
+-- name: groups_paused_by_name
+{by_name({paused_groups})}
 
 -- name: group_there
 -- parameters: group

@@ -1,7 +1,7 @@
 -- The history of handled and deleted messages. Triggers fill it, so a queue without a history pays nothing.
 
 -- operation: keep_history
-operate_all_followers, keep_history, history_add, history_prune
+keep_history, history_add, history_prune
 
 -- fragment: history_start
 -- Since when the history is complete at the time {x}. NULL if it is off.
@@ -14,18 +14,13 @@ UPDATE {state} SET keep=CAST({unwrap(:seconds)} AS REAL), kept_since=ifnull({his
 -- name: history_add
 -- needed if: (SELECT keep FROM {state}) IS NOT NULL
 -- Copy each message that leaves the queue, except dead letters.
-CREATE TRIGGER IF NOT EXISTS {history_add} AFTER DELETE ON {messages}
+CREATE TRIGGER IF NOT EXISTS {history_add} BEFORE DELETE ON {messages}
 WHEN NOT EXISTS(SELECT 1 FROM {dead} d WHERE d.seq=OLD.seq)
 BEGIN
     INSERT OR REPLACE INTO {history}({fields()},attempts,due,priority,state,token,error,claimed_at,done_at,expires)
-    SELECT {fields(OLD.)},OLD.attempts,OLD.due,g.priority
-        ,iif(s.removing,'deleted','done')
-        ,OLD.locked_by,OLD.error
-        ,iif(OLD.locked_by IS NOT NULL,g.last_claimed_at,NULL)
-        ,s.t
-        ,ifnull(OLD.valid_until,OLD.expires)
-    FROM {state} s
-    LEFT JOIN {groups} g INDEXED BY {g_key} ON g.group_id=OLD.group_id;
+    SELECT {fields(OLD.)},attempts,due,priority,iif(removing,'deleted','done'),token,error
+        ,iif(ifnull(token,parked_until) IS NULL,NULL,last_claimed_at),t,valid_until
+    FROM {state} CROSS JOIN {queued} WHERE {is_place_of(OLD)};
 END
 
 -- row: moved

@@ -7,11 +7,10 @@ prefix, upto, running, claims, seconds
 
 -- operation: limit
 -- Only the first limit creates objects. Each change of the schema makes all other connections read it again.
-limit_set, limit_trim, limit_count, limit_size, m_running, occupied, room, limit_claim, limit_refuse
+limit_set, limit_trim, limit_count, limit_size, room, limit_claim, limit_refuse
 
 -- operation: limit_rate
-limit_set, limit_trim, limit_count, limit_size, m_running, occupied, room, limit_claim, limit_refuse,
-limit_log, limit_drop
+limit_set, limit_trim, limit_count, limit_size, room, limit_claim, limit_refuse, limit_log, limit_drop
 
 -- operation: end_limit
 -- The limit's row stays while groups wait for it. So the timers free them if the removal is interrupted.
@@ -117,7 +116,7 @@ SELECT EXISTS(SELECT 1 FROM {limits} WHERE prefix=:limit->>{limit.prefix})
 -- parameters: now
 -- All limits, with their running groups and the claims in their time.
 SELECT lim.prefix,lim.running,lim.claims,lim.seconds
-    ,(SELECT count(DISTINCT r.id) {running_now}),(SELECT count(*) {claimed_now})
+    ,(SELECT count(*) {running_now}),(SELECT count(*) {claimed_now})
 FROM {limits} lim WHERE NOT ended
 ORDER BY lim.prefix
 

@@ -39,30 +39,27 @@ resume_queue
 UPDATE {state} SET paused=0
 
 -- operation: release
-operate_followers, release_count, release, operate_ready
-
--- fragment: of_ended_run
--- True if message m is left of a run that has ended. Its token owns nothing.
-({is_run(m)} AND m.locked_by NOT GLOB '*+'||(
-    SELECT g.turn FROM {groups} g INDEXED BY {g_key} WHERE g.group_id=m.group_id
-))
+release_count, release_parked, release, operate_ready
 
 -- name: release_count
+-- Leases that have ended count, as their holders could still settle.
 UPDATE {lane} SET picked=:groups, done=(
-    SELECT count(*) FROM {messages} m INDEXED BY {m_lock}
-    WHERE m.group_id IN (SELECT value FROM json_each(:groups)) AND m.locked_by IS NOT NULL
-        AND (m.locked_by<>{PARKED} OR m.lock_expiry>={t})  -- Expired leases count, as their holders could still settle.
-        AND NOT {of_ended_run}
+    SELECT total(messages) FROM {leases} WHERE group_id IN (SELECT value FROM json_each(:groups))
+)+(
+    SELECT count(*) FROM {parked_at({t})} AND group_id IN (SELECT value FROM json_each(:groups))
 )
 WHERE lane=:lane
 
+-- name: release_parked
+UPDATE {notes} INDEXED BY {n_parked} SET parked_until=NULL
+WHERE parked_until IS NOT NULL AND group_id IN (SELECT value FROM json_each(:groups))
+
 -- name: release
--- Keep attempts, since work had begun.
-UPDATE {messages} INDEXED BY {m_lock} SET locked_by=NULL, lock_expiry=0
-WHERE group_id IN (SELECT value FROM json_each(:groups)) AND locked_by IS NOT NULL
+-- The attempts count, since work had begun.
+UPDATE {groups} INDEXED BY {g_key} SET {interrupt} WHERE group_id IN (SELECT value FROM {picked})
 
 -- operation: release_held
-release_pick, release_followers, release_picked, operate_ready
+release_pick, release, operate_ready
 
 -- row: held
 -- The fields of :call.
@@ -73,19 +70,8 @@ token_start, groups
 -- Pick those of the groups that a worker still holds. Its lease may have expired since the caller has seen it, and
 -- another worker may be handling the message now.
 UPDATE {lane} SET done=0, picked=(
-    SELECT json_group_array(DISTINCT m.group_id) FROM {messages} m INDEXED BY {m_lock}
-    WHERE m.group_id IN (SELECT value FROM json_each(:call->{held.groups})) AND {running(m)}
-        AND instr(m.locked_by,:call->>{held.token_start})=1 AND NOT {of_ended_run}
+    SELECT json_group_array(group_id) FROM {groups} INDEXED BY {g_key}
+    WHERE group_id IN (SELECT value FROM json_each(:call->{held.groups}))
+        AND lease_end>={t} AND instr(token,:call->>{held.token_start})=1
 )
 WHERE lane=:lane
-
--- name: release_followers
--- parameters: lane
--- Same as operate_followers, for the saved groups.
-DELETE FROM {followers} INDEXED BY {f_group} WHERE group_id IN (SELECT value FROM {picked})
-
--- name: release_picked
--- parameters: lane, call
-UPDATE {messages} INDEXED BY {m_lock} SET locked_by=NULL, lock_expiry=0
-WHERE group_id IN (SELECT value FROM {picked}) AND locked_by IS NOT NULL
-    AND instr(locked_by,:call->>{held.token_start})=1

@@ -75,7 +75,7 @@ pieces(first_id,end_id,oldest) AS MATERIALIZED (
     SELECT max(first_id,{last_range}),end_id,{bound_due} FROM bound CROSS JOIN parts WHERE NOT {is_all_paused}
 ),
 unusual AS (
-    SELECT k.group_id FROM pieces CROSS JOIN {messages} k INDEXED BY {m_head}
+    SELECT k.group_id FROM pieces CROSS JOIN {places} k
     WHERE {between_ids(k)} AND {is_unusual(oldest)}
 ),
 tally(limited_by,n,due) AS MATERIALIZED (
@@ -110,11 +110,10 @@ SELECT (
     ))),0)
     FROM parts WHERE least<below
 )-(
-    SELECT count(DISTINCT m.group_id) FROM parts CROSS JOIN {messages} m INDEXED BY {m_lock}
-    CROSS JOIN {groups} g INDEXED BY {g_key} ON g.group_id=m.group_id
-    WHERE least<below AND {between_ids(m)} AND m.locked_by IS NOT NULL AND m.lock_expiry>={look_at}
+    SELECT count(*) FROM parts CROSS JOIN {groups} g INDEXED BY {g_key}
+    WHERE least<below AND g.group_id IN ({locked(AND group_id>=first_id AND group_id<end_id)})
         AND {has_paused_priority(g)}
 )
 
 -- fragment: due_in
-(SELECT count(*) FROM {messages} k INDEXED BY {m_head} WHERE {x} AND k.due<=(SELECT {look_at}))
+(SELECT count(*) FROM {places} k WHERE {x} AND k.due<=(SELECT {look_at}))

@@ -7,7 +7,7 @@
 
 -- fragment: is_ready
 -- Group g is ready, if its limits and the pause of the queue allow it.
-{unheld} AND (SELECT k.due {head})<={look_at}
+{is_marked} AND {claimable({look_at})}
 
 -- fragment: blocked
 -- The groups that are not marked, as two ranges of an index. The lines are between them.
@@ -18,7 +18,7 @@ CROSS JOIN {groups} INDEXED BY {g_due} WHERE ready_at<>0 AND ready_at>low AND re
 -- One row with the numbers of messages and groups, and whether few groups are marked. More of them than messages mean
 -- that someone has deleted messages by hand. As the outer loop of a join, this row decides whether the rest is read.
 totals AS MATERIALIZED (
-    SELECT (SELECT count(*) FROM {messages}) AS all_messages,(SELECT count(*) FROM {groups}) AS all_groups
+    SELECT (SELECT count(*) FROM {places}) AS all_messages,(SELECT count(*) FROM {groups}) AS all_groups
         ,(SELECT count(*) FROM {blocked}) AS blocked
 ),
 sizes AS MATERIALIZED (
@@ -35,7 +35,7 @@ sizes AS MATERIALIZED (
         SELECT (SELECT min(rowid) FROM {groups} WHERE rowid>r+r*48271%2147483647%(SELECT all_groups/250+1 FROM sizes))
         FROM probes WHERE r IS NOT NULL
     )
-    SELECT min(nullif(max((SELECT k.due {head}),0),0)) FROM probes CROSS JOIN {groups} g NOT INDEXED ON g.rowid=r
+    SELECT min(nullif(max(g.head_due,0),0)) FROM probes CROSS JOIN {groups} g NOT INDEXED ON g.rowid=r
     WHERE {reached_by(g.group_id)} IS NULL AND {is_ready} {x}
 )
 
@@ -76,10 +76,10 @@ ranges(low,high,oldest) AS MATERIALIZED (
 -- The messages that are not due, and those older than `bound`.
 {ranges},
 unusual AS MATERIALIZED (
-    SELECT k.group_id,k.due FROM ranges CROSS JOIN {messages} k INDEXED BY {m_head}
+    SELECT k.group_id,k.due FROM ranges CROSS JOIN {places} k
     WHERE k.group_id>=low AND k.group_id<high AND {is_unusual(oldest)}
     UNION ALL
-    SELECT k.group_id,k.due FROM bound CROSS JOIN {messages} k INDEXED BY {m_head}
+    SELECT k.group_id,k.due FROM bound CROSS JOIN {places} k
     WHERE k.group_id>={last_range} AND {is_unusual({bound_due})}
 )
 
@@ -99,17 +99,17 @@ tally(limited_by,n,due) AS MATERIALIZED (
 )
 
 -- fragment: few_tested
-SELECT {reached_by(g.group_id)},1,(SELECT k.due {head}) FROM sizes CROSS JOIN {groups} g NOT INDEXED
-WHERE are_few AND {is_ready}
+SELECT {reached_by(g.group_id)},1,g.head_due FROM sizes CROSS JOIN {groups} g NOT INDEXED
+WHERE are_few AND {is_ready} AND EXISTS(SELECT 1 FROM {places} WHERE group_id=g.group_id)
 
 -- fragment: unusual_tested
 -- Remove the groups that are marked too early, and note the age of old ones. {x} can add a condition for group g.
 SELECT limited_by,-(due IS NULL),due FROM (
-    SELECT {reached_by(g.group_id)} AS limited_by,iif({is_ready},(SELECT k.due {head}),NULL) AS due
+    SELECT {reached_by(g.group_id)} AS limited_by,iif({is_ready},g.head_due,NULL) AS due
     FROM sizes CROSS JOIN {groups} g INDEXED BY {g_key}
     WHERE NOT are_few AND {is_marked} {x} AND g.group_id IN (
         SELECT group_id FROM unusual
         UNION ALL
-        SELECT group_id FROM {messages} INDEXED BY {m_lock} WHERE locked_by IS NOT NULL AND lock_expiry>={look_at}
+        {locked}
     )
 )

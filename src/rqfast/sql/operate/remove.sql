@@ -25,90 +25,74 @@ group, up_to
 coalesce(:base,:name->>{purged.up_to},{last_seq})
 
 -- operation: delete
-operate_removes, operate_followers, delete_count, dedup_index, delete_forget, delete, operate_ready, operate_drain
+operate_removes, delete_count, dedup_index, delete_forget, delete, operate_ready, operate_drain
 
 -- name: delete_count
 UPDATE {lane} SET (done,picked)=(
-    SELECT count(*),json_group_array(m.group_id) FROM {messages} m WHERE m.seq=:seq AND NOT {running(m)}
+    SELECT count(*),json_group_array(m.group_id) FROM {idle} m WHERE m.seq=:seq
 )
 WHERE lane=:lane
 
 -- fragment: deleted
-FROM {messages} WHERE seq=:seq AND NOT {running({messages})}
+FROM {idle} WHERE seq=:seq
 
 -- name: delete_forget
 {forget({deleted})}
 
 -- name: delete
-DELETE {deleted}
+INSERT INTO {removing} SELECT seq {deleted}
 
 -- operation: dead_letter
-operate_followers, delete_count, dead_letter, delete, operate_ready, operate_drain
+delete_count, dead_letter, operate_ready, operate_drain
 
 -- name: dead_letter
--- Copy the message to the dead letters. The delete that follows keeps its dedup id.
-INSERT INTO {dead}({fields()},attempts,due,priority,reason,error,died_at)
-SELECT {fields(m.)},m.attempts,m.due
-    ,(SELECT max(g.priority,0) FROM {groups} g INDEXED BY {g_key} WHERE g.group_id=m.group_id)
-    ,'moved by an operator',m.error,{t}
-FROM {messages} m
-WHERE m.seq=:seq AND NOT {running(m)}
+-- The message keeps its dedup id.
+INSERT INTO {burying} SELECT seq,'moved by an operator',(SELECT error FROM {notes} WHERE seq=:seq) {deleted}
 
 -- operation: purge
-operate_removes, operate_followers, purge_group_count, purge_group_last, dedup_index, purge_group_forget, purge_group,
-purge_group_end, operate_ready, operate_drain
+operate_removes, purge_group_count, dedup_index, purge_group_forget, purge_group, operate_ready, operate_drain
 
 -- operation: purge_history
-operate_removes, operate_followers, purge_group_count, purge_group_last, dedup_index, purge_group_forget, purge_group,
-purge_group_end, operate_ready, operate_drain, history_forget
+operate_removes, purge_group_count, dedup_index, purge_group_forget, purge_group, operate_ready, operate_drain,
+history_forget
 
--- fragment: group_rows
--- The next messages of the group to delete.
-(
-    SELECT k.rank,k.due,k.seq FROM {messages} k INDEXED BY {m_head}
-    WHERE k.group_id={unwrap(:name)} AND k.seq<={seq_at_start} AND NOT {running(k)}
-    ORDER BY k.rank,k.due,k.seq LIMIT :step_size
+-- fragment: next_places
+-- The next messages to delete, among the places {x}.
+FROM (
+    SELECT group_id,seq FROM {places} k {x} AND +seq<={seq_at_start} AND (SELECT 1 FROM {idle} WHERE seq=k.seq)
+    ORDER BY group_id,rank,due,k.seq LIMIT :step_size
 )
 
+-- fragment: count_step
+-- Save the number of the messages {x}, and their groups. A step that is not full is the last one.
+UPDATE {lane} SET base={seq_at_start}, (done,upto,picked)=(
+    SELECT count(*), iif(count(*)=:step_size,max(seq),NULL), json_group_array(DISTINCT group_id) {x}
+)
+WHERE lane=:lane
+
+-- fragment: group_rows
+{next_places(WHERE group_id={unwrap(:name)})}
+
 -- name: purge_group_count
--- Save their number.
-UPDATE {lane} SET picked=json_array({unwrap(:name)}), base={seq_at_start}, done=(SELECT count(*) FROM {group_rows})
-WHERE lane=:lane
-
--- name: purge_group_last
--- Save the last of them.
-UPDATE {lane} SET upto=(SELECT seq FROM {group_rows} ORDER BY rank DESC,due DESC,seq DESC LIMIT 1)
-WHERE lane=:lane
-
--- fragment: purged_of_group
--- The same messages as a range of the index, so that statistics never cause a table scan.
-FROM {messages} INDEXED BY {m_head}
-WHERE group_id={unwrap(:name)}
-    AND (rank,due,seq)<=(SELECT k.rank,k.due,k.seq FROM {messages} k WHERE k.seq={noted(upto)})
-    AND seq<={noted(base)}
-    AND NOT {running({messages})}
+{count_step({group_rows})}
 
 -- name: purge_group_forget
-{forget({purged_of_group})}
+{forget({group_rows})}
 
 -- name: purge_group
-DELETE {purged_of_group}
-
--- name: purge_group_end
--- A step that is not full is the last one.
-UPDATE {lane} SET upto=NULL WHERE lane=:lane AND done<:step_size
+INSERT INTO {removing} SELECT seq {group_rows}
 
 -- name: history_forget
 -- Delete what is known of a group.
 DELETE FROM {history} WHERE group_id={unwrap(:name)}
 
 -- operation: purge_queue
-operate_removes, operate_all_followers, purge_queue_step, purge_queue_count, dedup_index, purge_queue_forget,
+operate_removes, purge_queue_step, purge_queue_count, dedup_index, purge_queue_forget,
 purge_queue, operate_ready, operate_drain
 
 -- fragment: queue_rows
--- True if this step deletes message {x}.
-{x}.seq>:after AND {x}.seq<={noted(coalesce(upto,base))} AND NOT {running({x})}
+-- The messages that this step deletes.
+FROM {idle} WHERE seq>:after AND seq<={noted(coalesce(upto,base))}
 
 -- name: purge_queue_step
 -- Save where this step ends. Running messages count too, so every step is short.
@@ -121,34 +105,22 @@ UPDATE {lane} SET base={seq_at_start}, upto=(
 WHERE lane=:lane
 
 -- name: purge_queue_count
-UPDATE {lane} SET (done,picked)=(
-    SELECT count(*), json_group_array(DISTINCT k.group_id) FROM {messages} k WHERE {queue_rows(k)}
-)
-WHERE lane=:lane
+UPDATE {lane} SET (done,picked)=(SELECT count(*), json_group_array(DISTINCT group_id) {queue_rows}) WHERE lane=:lane
 
 -- name: purge_queue_forget
-{forget(FROM {messages} WHERE {queue_rows({messages})})}
+{forget({queue_rows})}
 
 -- name: purge_queue
-DELETE FROM {messages} WHERE {queue_rows({messages})}
+INSERT INTO {removing} SELECT seq {queue_rows}
 
 -- operation: cancel
 operate_removes, cancel_count, dedup_index, cancel_forget, cancel, operate_ready, operate_drain
 
 -- fragment: key_rows
--- The next messages with the key to delete.
-FROM (
-    SELECT k.group_id,k.seq FROM {messages} k INDEXED BY {m_key}
-    WHERE k."key"={unwrap(:name)} AND k.seq<={seq_at_start} AND NOT {running(k)}
-    ORDER BY k.group_id,k.rank,k.due,k.seq LIMIT :step_size
-)
+{next_places(INDEXED BY {p_key} WHERE "key"={unwrap(:name)})}
 
 -- name: cancel_count
--- A step that is not full is the last one.
-UPDATE {lane} SET base={seq_at_start}, (done,upto,picked)=(
-    SELECT count(*), iif(count(*)=:step_size,max(seq),NULL), json_group_array(DISTINCT group_id) {key_rows}
-)
-WHERE lane=:lane
+{count_step({key_rows})}
 
 -- name: cancel_forget
 {forget({key_rows})}

@@ -49,8 +49,8 @@ WHERE (d.group_id,d.done_at,d.seq)>(:bounds->>{bounds.first},:done_at,:seq)
 ORDER BY d.group_id,d.done_at,d.seq LIMIT :count
 
 -- operation: replay
-replay_pick, replay_insert, replay_groups, replay_unblock, replay_block, replay_ready, replay_remember, replay_delete,
-timer_next
+replay_pick, replay_insert, replay_notes, replay_groups, replay_unblock, replay_block, replay_ready, replay_remember,
+replay_delete, timer_next
 
 -- name: replay_pick
 -- Check each message again, because it may have expired since the read, or another call may have returned it.
@@ -61,7 +61,10 @@ UPDATE {lane} SET (done,picked)=(
 WHERE lane=:lane
 
 -- name: replay_insert
-{return_messages(expires)} FROM {picked_rows({history})}
+{return_messages({history})}
+
+-- name: replay_notes
+{return_notes(SELECT d.seq,d.group_id,NULL AS error,d.expires FROM {picked_rows({history})})}
 
 -- name: replay_groups
 {return_groups({history})}
@@ -72,22 +75,24 @@ WHERE lane=:lane
 
 -- fragment: step_groups
 -- The groups of this step, also those whose messages have all expired since the read.
-SELECT (SELECT group_id FROM {history} WHERE seq=j.value) FROM json_each(:seqs) j
+SELECT DISTINCT (SELECT group_id FROM {history} WHERE seq=j.value) FROM json_each(:seqs) j
 
 -- name: replay_unblock
-UPDATE {messages} INDEXED BY {m_lock} SET locked_by=NULL, lock_expiry=NULL, error=NULL
+UPDATE {notes} INDEXED BY {n_parked} SET parked_until=NULL, error=NULL
 WHERE group_id IN ({step_groups})
     AND (:call->>{replay.holder} IS NULL OR {noted(done)})  -- An empty step has no other message to block the group.
-    AND locked_by IS NOT NULL AND locked_by={PARKED} AND error={UNFINISHED} AND attempts=0
+    AND parked_until IS NOT NULL AND error={UNFINISHED} AND attempts=0
 
 -- name: replay_block
 -- A group that needs several steps is parked between them. Otherwise a quick worker could reach its newer messages
 -- before all old ones are back. If the call is interrupted, the group continues after a minute.
-UPDATE {messages} SET locked_by={PARKED}, lock_expiry={t}+60, error={UNFINISHED}
+INSERT INTO {notes}(seq,group_id,parked_until,error)
+SELECT seq,group_id,{t}+60,{UNFINISHED} FROM {messages}
 WHERE seq=(SELECT value FROM {picked} WHERE value=:call->>{replay.holder})
+ON CONFLICT(seq) DO UPDATE SET parked_until=excluded.parked_until,error=excluded.error
 
 -- name: replay_ready
-UPDATE {groups} INDEXED BY {g_key} SET ready_at={ready_at} WHERE group_id IN ({step_groups})
+INSERT INTO {refreshing} {step_groups}
 
 -- name: replay_remember
 -- If `until` is still to come, the messages can be handled again before it, and a repetition must skip them. That

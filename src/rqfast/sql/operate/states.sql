@@ -10,7 +10,7 @@
 WITH counted AS MATERIALIZED (
     SELECT prefix,upto,max(
         iif(
-            lim.running NOTNULL AND (SELECT count(DISTINCT r.id) {running_now})>=lim.running
+            lim.running NOTNULL AND (SELECT count(*) {running_now})>=lim.running
             ,(SELECT min(r.until) {running_now})
             ,0
         )
@@ -24,7 +24,7 @@ WITH counted AS MATERIALIZED (
 ), reached AS MATERIALIZED (SELECT prefix, upto, ends+0.001 AS free_at FROM counted WHERE ends>0)
 
 -- fragment: running_now
-FROM {leased} r WHERE r.id>=lim.prefix AND r.id<lim.upto AND r.until>=:now
+FROM {occupied} r WHERE r.id>=lim.prefix AND r.id<lim.upto AND r.until>=:now
 
 -- fragment: claimed_now
 FROM {limit_claims} c WHERE c.prefix=lim.prefix AND c.at>{look_at}-lim.seconds
@@ -39,28 +39,28 @@ CASE WHEN EXISTS(SELECT 1 FROM {limit_sizes}) THEN (
 -- Group g may be ready, or waits in a line.
 (g.ready_at<={look_at} OR g.ready_at={LIMITED})
 
--- fragment: unheld
--- Group g is ready if its first message is due, and its limits and the pause of the queue allow it.
-{is_marked} AND g.paused=0 AND NOT {live({look_at})}
+-- fragment: locked
+-- The ids of the groups that have a live lease or a parked message. {x} can add a condition for group_id.
+SELECT group_id FROM {leases} WHERE lease_end>={look_at} {x} UNION ALL SELECT group_id FROM {parked_at({look_at})} {x}
 
 -- fragment: sleeps
 -- True if `ctx.sleep` has parked message {x}, and not a failure. The step of a sleep ends exactly with the parking.
-CASE WHEN {x}.locked_by={PARKED} AND {x}.lock_expiry>={look_at} THEN EXISTS(
-    SELECT 1 FROM {steps} WHERE seq={x}.seq AND result IS NULL AND done_at={x}.lock_expiry
+CASE WHEN {x}.parked_until>={look_at} THEN EXISTS(
+    SELECT 1 FROM {steps} WHERE seq={x}.seq AND result IS NULL AND done_at={x}.parked_until
 ) ELSE 0 END
 
+-- fragment: depth_of
+(SELECT count(*) FROM {places} k WHERE k.group_id={x})
+
 -- fragment: listed
--- Each group with its first message and its lock. {x} can add a reason why group g is paused.
-listed(group_id,priority,paused,depth,seq,attempts,at,due,token,until,sleeping) AS NOT MATERIALIZED (
-    SELECT g.group_id,priority,paused OR (SELECT paused FROM {state}) {x}
-        ,(SELECT count(*) FROM {messages} WHERE group_id=g.group_id)
-        ,h.seq,h.attempts,h.published_at,h.due,locked.locked_by,locked.lock_expiry,{sleeps(locked)}
-    FROM {groups} g
-    LEFT JOIN {messages} h ON h.seq=(SELECT k.seq {head})
-    LEFT JOIN {messages} locked ON locked.seq=(
-        -- The message whose lock ends last, even if it has expired.
-        SELECT seq FROM {messages} INDEXED BY {m_lock}
-        WHERE group_id=g.group_id AND locked_by IS NOT NULL
-        ORDER BY lock_expiry DESC,seq DESC
+-- Each group with its first message, and with its lease or the parking that ends later. A parking has no token. {x} can
+-- add a reason why group g is paused.
+listed(group_id,priority,paused,depth,seq,attempts,at,due,token,until,parked_seq,sleeping) AS NOT MATERIALIZED (
+    SELECT g.group_id,priority,paused OR (SELECT paused FROM {state}) {x},{depth_of(g.group_id)},head
+        ,ifnull((SELECT attempts FROM {notes} WHERE seq=head),0)+(head=leased IS 1)
+        ,(SELECT published_at FROM {messages} WHERE seq=head),head_due
+        ,iif(parked.seq,NULL,token),ifnull(parked.parked_until,lease_end),parked.seq,{sleeps(parked)}
+    FROM {groups} g LEFT JOIN {notes} parked ON parked.seq=(
+        SELECT seq FROM {parked_at(ifnull(lease_end,0))} AND group_id=g.group_id ORDER BY parked_until DESC,seq DESC
     )
 )

@@ -4,30 +4,21 @@
 
 -- name: stats_tokens
 -- The tokens of running messages, each with their number.
-SELECT m.locked_by,count(*) FROM {messages} m INDEXED BY {m_lock}
-WHERE m.locked_by IS NOT NULL AND m.locked_by<>{PARKED} AND m.lock_expiry>={look_at}
-GROUP BY m.locked_by
-
--- name: stats_followers
--- The token of each live run, and how many of its messages have no lease of their own.
-SELECT f.token,json_array_length(f.seqs) FROM {followers} f WHERE f.until>={look_at} AND {head_holds(f)}
+SELECT token,sum(messages) FROM {leases} WHERE lease_end>={look_at} GROUP BY token
 
 -- name: stats_held
 SELECT
     -- Running messages. A worker handles one message of a run at a time. The others of the run only wait, for their
     -- turn or to be settled.
-    count(DISTINCT iif(m.locked_by<>{PARKED},m.group_id,NULL)),
+    count(*),
     -- When the oldest of them started.
-    min(CASE WHEN m.locked_by<>{PARKED} THEN (
-        SELECT g.last_claimed_at FROM {groups} g INDEXED BY {g_key} WHERE g.group_id=m.group_id
-    ) END),
+    min(last_claimed_at),
     -- Retrying messages.
-    coalesce(sum(m.locked_by={PARKED}),0),
-    -- Live leases. Each message of a run counts.
-    coalesce(sum(m.locked_by<>{PARKED}),0),
-    coalesce(sum({sleeps(m)}),0)
-FROM {messages} m INDEXED BY {m_lock}
-WHERE m.locked_by IS NOT NULL AND m.lock_expiry>={look_at}
+    (SELECT count(*) FROM {parked_at({look_at})}),
+    -- Leased messages, with all of each run.
+    ifnull(sum(messages),0),
+    (SELECT ifnull(sum({sleeps({notes})}),0) FROM {parked_at({look_at})})
+FROM {leases} WHERE lease_end>={look_at}
 
 -- name: stats_queue
 -- The time, the settings, and the numbers that need no scan.
@@ -45,7 +36,7 @@ SELECT (SELECT all_messages FROM sizes)
 FROM tally WHERE {going}
 
 -- fragment: not_due
-(SELECT count(*) FROM {messages} INDEXED BY {m_head} WHERE due>(SELECT {look_at}))
+(SELECT count(*) FROM {places} WHERE due>(SELECT {look_at}))
 
 -- fragment: group_counts
 (SELECT all_groups FROM sizes)
@@ -56,5 +47,5 @@ FROM tally WHERE {going}
 -- name: stats_up_to
 -- parameters: groups, seq
 -- The messages of some groups up to a seq, for the question before a purge.
-SELECT count(*) FROM json_each(:groups) j CROSS JOIN {messages} k INDEXED BY {m_head}
+SELECT count(*) FROM json_each(:groups) j CROSS JOIN {places} k
 WHERE k.group_id=j.value AND k.seq<=:seq

@@ -21,7 +21,7 @@ INSERT INTO {steps}(seq,name,result,done_at) VALUES(?,?,?,{t})
 -- name: sleep_save
 -- The same transaction has parked the message until the sleep ends.
 INSERT OR REPLACE INTO {steps}(seq,name,done_at)
-SELECT m.seq,?,m.lock_expiry FROM {messages} m WHERE m.seq=?
+SELECT seq,?,ifnull(parked_until,0) FROM {notes} WHERE seq=?
 
 -- fragment: steps_of
 -- The finished steps of message {x} as a list.

@@ -39,7 +39,7 @@ WITH parts(position,low,high,least) AS MATERIALIZED (
 -- The number of the messages k for which {x} is true, and the age of the oldest. Only that one is read from the table.
 (
     SELECT json_array(n,(SELECT max(0,{look_at}-published_at) FROM {messages} WHERE seq=oldest))
-    FROM (SELECT count(*) AS n,min(k.seq) AS oldest FROM {messages} k INDEXED BY {m_head} WHERE {x})
+    FROM (SELECT count(*) AS n,min(k.seq) AS oldest FROM {places} k WHERE {x})
 )
 
 -- fragment: groups_in_part

@@ -16,12 +16,11 @@
 -- one, if it has passed any. Then seq orders them. The parameters are its key, its group, and the rank of
 -- delayed tasks.
 --
--- The task only moves back, so ready_at and next_timer may become too early, but never late.
--- The INSERT always conflicts, as in claim_heads.
-INSERT INTO {messages}(seq,group_id,event,rank,due)
-SELECT seq,'','',rank,earlier_due FROM (
-    SELECT task.seq,delayed.rank,(
-        SELECT max(earlier.due,task.due) FROM {messages} earlier INDEXED BY {m_head}
+-- The task only moves back, so next_timer may become too early, but never late.
+INSERT INTO {moving}
+SELECT seq,group_id,rank,earlier_due,earlier_due-due FROM (
+    SELECT seq,group_id,delayed.rank,due,(
+        SELECT max(earlier.due,task.due) FROM {queued} earlier
         WHERE earlier.group_id=task.group_id AND earlier.rank=delayed.rank
             -- With a smaller rank, the task has also passed those that were due before it.
             AND earlier.due>iif(task.rank=delayed.rank,task.due,0) AND earlier.due<task.due+{MAX_CLOCK_ERROR}
@@ -30,16 +29,16 @@ SELECT seq,'','',rank,earlier_due FROM (
         ORDER BY earlier.due DESC LIMIT 1
     ) AS earlier_due
     FROM (
-        -- With max(), SQLite takes the other columns from the same row.
-        SELECT max(seq) AS seq,group_id,rank,due,headers,locked_by FROM {messages} INDEXED BY {m_key}
-        WHERE "key"=? AND group_id=?
+        SELECT * FROM {queued} WHERE (group_id,rank,due,seq)=(
+            -- With max(), SQLite takes the other columns from the same row.
+            SELECT group_id,rank,due,max(seq) FROM {places} INDEXED BY {p_key} WHERE "key"=? AND group_id=?
+        )
     ) task
     CROSS JOIN (SELECT ? AS rank) delayed
-    WHERE task.locked_by IS NULL
+    WHERE ifnull(token,parked_until) IS NULL
 )
 WHERE earlier_due NOTNULL
-ON CONFLICT(seq) DO UPDATE SET rank=excluded.rank, due=excluded.due, expires=expires+(excluded.due-due)
 
 -- name: task_is_waiting
 -- Whether a group has a task with this time or an earlier one.
-SELECT EXISTS(SELECT 1 FROM {messages} m INDEXED BY {m_head} WHERE m.group_id=? AND {run_after(m)}<=?)
+SELECT EXISTS(SELECT 1 FROM {queued} m WHERE m.group_id=? AND {run_after(m)}<=?)

@@ -15,7 +15,7 @@ missed        -- The seq of its last run, if that still waits and must be remove
 headers, time
 
 -- operation: run_timers
-timer_groups, timer_priority, timer_publish, timer_new_groups, expire, expire_delete, expire_never,
+timer_groups, timer_priority, timer_publish, timer_expiry, timer_new_groups, expire, expire_never,
 operate_removes, timer_missed, timer_step, operate_ready, operate_drain, ended_wake, ended_forget, timer_next
 
 -- fragment: runs
@@ -27,21 +27,15 @@ CROSS JOIN {schedules} s ON s.name=j.value->>{timer.name}
 -- fragment: waiting_run
 -- The seq of the last run of schedule s, if no handler has begun it and no operator has asked for it.
 (
-    SELECT w.seq FROM {messages} w INDEXED BY {m_head}
-    WHERE w.group_id=s.group_id AND w.rank=0 AND w.due=s.last_at AND w.attempts=0 AND w.locked_by IS NULL
+    SELECT w.seq FROM {queued} w
+    WHERE w.group_id=s.group_id AND w.rank=0 AND w.due=s.last_at AND w.attempts=0 AND w.parked_until IS NULL
         AND w.headers->>'schedule'=s.name AND w.headers->>'manual' IS NULL
         AND NOT EXISTS(SELECT 1 FROM {steps} WHERE seq=w.seq)
 )
 
 -- fragment: expired
--- The next messages e whose `expires` has passed, and for which {x} is true.
-FROM {messages} e INDEXED BY {m_expires}
-WHERE e.expires IS NOT NULL AND e.expires<={t} AND {x}
-ORDER BY e.expires,e.seq LIMIT :step_size
-
--- fragment: expired_rows
--- The same for a statement that changes them.
-expires IS NOT NULL AND expires<={t} AND seq IN (SELECT e.seq {expired({x})})
+-- The next messages whose `expires` has passed, and for which {x} is true.
+FROM {expiring} WHERE expires<={t} AND {x} ORDER BY expires,seq LIMIT :step_size
 
 -- name: timer_groups
 -- short: its_group=g
@@ -51,7 +45,7 @@ UPDATE {lane} SET done=(SELECT count(*) FROM {runs}), picked=(
         SELECT s.group_id AS its_group FROM {runs} WHERE json_array_length(j.value,'$[{timer.runs}]')>0
             OR j.value->>{timer.missed}
         UNION
-        SELECT group_id FROM (SELECT e.group_id {expired(e.attempts=0)})
+        SELECT group_id FROM (SELECT group_id {expired(NOT was_claimed)})
         ORDER BY its_group
     )
 )
@@ -62,18 +56,27 @@ WHERE lane=:lane
 INSERT INTO {groups}(group_id,priority,turn)
 SELECT s.group_id,s.rule->>'priority',{fresh_turn} FROM {runs}
 WHERE s.rule->>'priority'>0 AND json_array_length(j.value,'$[{timer.runs}]')>0 AND NOT EXISTS(
-    SELECT 1 FROM {messages} m INDEXED BY {m_head} WHERE m.group_id=s.group_id AND m.seq IS NOT j.value->>{timer.missed}
+    SELECT 1 FROM {places} m WHERE m.group_id=s.group_id AND m.seq IS NOT j.value->>{timer.missed}
 )
 ON CONFLICT(group_id) DO UPDATE SET priority=excluded.priority
 
+-- fragment: new_runs
+{runs} CROSS JOIN json_each(j.value,'$[{timer.runs}]') r
+
 -- name: timer_publish
-INSERT INTO {messages}({fields()},due,expires)
+INSERT INTO {messages}({fields()},due)
 SELECT NULL,s.group_id,s.event,0,r.value->>{timer_run.headers},{t},NULL
     ,r.value->>{timer_run.time}  -- A run is due at its own time, so it comes before later messages of its group.
-    ,(r.value->>{timer_run.time})+(s.rule->>'expires')
-FROM {runs}
-CROSS JOIN json_each(j.value,'$[{timer.runs}]') r
-ORDER BY j.key,r.key
+FROM {new_runs} ORDER BY j.key,r.key
+
+-- name: timer_expiry
+INSERT INTO {notes}(seq,group_id,expires,valid_until)
+SELECT seq,group_id,ends,ends FROM (
+    SELECT {last_seq}+1-row_number() OVER (ORDER BY j.key DESC,r.key DESC) AS seq,s.group_id
+        ,(r.value->>{timer_run.time})+(s.rule->>'expires') AS ends
+    FROM {new_runs}
+)
+WHERE ends IS NOT NULL
 
 -- name: timer_new_groups
 INSERT INTO {groups}(group_id,priority,turn)
@@ -82,29 +85,16 @@ ON CONFLICT(group_id) DO UPDATE SET priority=0 WHERE {groups}.priority<0
 
 -- name: expire
 -- Messages that nobody has claimed become dead letters.
-INSERT INTO {dead}({fields()},attempts,due,priority,reason,error,died_at)
-SELECT {fields(e.)},0,e.due
-    ,(SELECT max(g.priority,0) FROM {groups} g INDEXED BY {g_key} WHERE g.group_id=e.group_id)
-    ,'expired',e.error,{t}
-{expired(e.attempts=0)}
-
--- name: expire_delete
-DELETE FROM {messages} INDEXED BY {m_expires} WHERE {expired_rows(e.attempts=0)}
+INSERT INTO {burying} SELECT seq,'expired',error {expired(NOT was_claimed)}
 
 -- name: expire_never
 -- Messages that were claimed in time do not expire, unless they come back unused, or their process dies
 -- before a handler gets them (queue/expiry.sql).
-UPDATE {messages} INDEXED BY {m_expires}
-SET expires=iif({is_untouched} AND locked_by IS NOT {PARKED},{OVERDUE},NULL), {keep_expiry}
-WHERE {expired_rows(e.attempts>0)}
+UPDATE {notes} SET expires=iif({is_untouched},{OVERDUE},NULL) WHERE seq IN (SELECT seq {expired(was_claimed)})
 
 -- name: timer_missed
 -- Remove the runs that no worker has taken in time. The run just published can have the same time, but not that seq.
-DELETE FROM {messages} INDEXED BY {m_head}
-WHERE group_id IN (SELECT value FROM {picked}) AND rank=0
-    AND due IN (SELECT last_at FROM json_each(:timers) CROSS JOIN {schedules} ON name=value->>{timer.name})
-    AND seq IN (SELECT {waiting_run} FROM {runs})
-    AND +seq IN (SELECT value->>{timer.missed} FROM json_each(:timers))
+INSERT INTO {removing} SELECT j.value->>{timer.missed} FROM {runs} WHERE j.value->>{timer.missed}={waiting_run}
 
 -- name: timer_step
 -- short: timer=c next_run=n last_run=l
@@ -126,7 +116,7 @@ WHERE name=timer.id
     SELECT min(time) FROM (
         SELECT min(next_at) AS time FROM {schedules} WHERE paused=0
         UNION ALL
-        SELECT min(expires) FROM {messages} INDEXED BY {m_expires} WHERE expires IS NOT NULL
+        SELECT min(expires) FROM {notes} INDEXED BY {n_expires} WHERE expires IS NOT NULL
         UNION ALL
         SELECT {t} FROM {ended_limits}
     )

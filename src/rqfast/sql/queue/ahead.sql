@@ -1,9 +1,9 @@
 -- Limits the bytes that a worker gets when it claims ahead. The worker only knows the size of earlier events, and 500
 -- large ones in one reply would exhaust its memory and that of the server.
 --
--- These statements run between the stamping of the groups and claim_heads (claim.sql).
+-- These statements run between the choice of the groups and claim_heads (claim.sql).
 --
--- parameters: size, visibility, large
+-- parameters: size, visibility, large, token
 
 -- fragment: event_size
 -- The bytes of an event once it is unpacked. A compressed one begins with "zstd:SIZE:" (core/json/compression.pxi).
@@ -11,16 +11,10 @@
 iif(event GLOB 'z*',abs(substr(event,6,8)|0),length(CAST(event AS BLOB)))
 
 -- fragment: surplus
--- short: head_seq=h
--- The groups just stamped whose head is larger than :size, as id, without the oldest :large of them. {x} is the
+-- The groups just claimed whose head is larger than :size, as id, without the oldest :large of them. {x} is the
 -- LIMIT, and -1 means all.
-SELECT (
-    SELECT group_id FROM {messages}  -- A join here could scan the table.
-    WHERE seq=head_seq AND {event_size}>:size
-        AND (lock_expiry<{t}) IS NOT 0  -- An earlier claim of this request may have used the same stamp.
-) AS id
-FROM {served} WHERE {just_stamped} AND id IS NOT NULL
-ORDER BY head_seq LIMIT {x} OFFSET :large+0
+SELECT group_id AS id FROM {just_claimed} AND (SELECT {event_size} FROM {messages} WHERE seq=head)>:size
+ORDER BY head LIMIT {x} OFFSET :large+0
 
 -- name: claim_surplus_refund
 -- Like limit_refund. A queue without rates reads nothing here.
@@ -31,4 +25,4 @@ GROUP BY 1
 
 -- name: claim_surplus
 -- Make these groups claimable again. They go before all others, as after turn_refund.
-UPDATE OR FAIL {groups} INDEXED BY {g_key} SET ready_at=0, {go_first} WHERE group_id IN ({surplus(-1)})
+UPDATE OR FAIL {groups} INDEXED BY {g_key} SET {no_lease},ready_at=0,{go_first} WHERE group_id IN ({surplus(-1)})

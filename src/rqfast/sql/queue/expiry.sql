@@ -6,21 +6,8 @@
 -- The `expires` of such a message. It is a date that all clients can show, and that no timer reaches.
 32e9
 
--- fragment: keep_expiry
--- Each statement that clears or marks `expires` also sets this.
-valid_until=ifnull(valid_until,expires)
-
--- fragment: returned_late
--- The marked messages that these settlements have unclaimed.
-{messages} INDEXED BY {m_expires}
-WHERE expires={OVERDUE} AND attempts=0 AND group_id IN (SELECT value->>{settle.group} FROM json_each(:rows))
-
 -- name: returned_expire
 -- parameters: rows
--- After settle_apply. They become dead letters.
-INSERT INTO {dead}({fields()},attempts,due,priority,reason,error,died_at)
-SELECT {fields()},0,due,{claimed_priority},'expired',error,{t} FROM {returned_late}
-
--- name: returned_delete
--- parameters: rows
-DELETE FROM {returned_late}
+-- After settle_back. The marked messages that these settlements have unclaimed become dead letters.
+INSERT INTO {burying} SELECT seq,'expired',error FROM {expiring}
+WHERE expires={OVERDUE} AND +group_id IN (SELECT value->>{settle.group} FROM json_each(:rows)) AND NOT was_claimed

@@ -119,10 +119,7 @@ UPDATE rqfast_schema SET version=NULL WHERE queue=:queue AND version<>:version  
 UPDATE {state} SET t=:now
 WHERE t<:now AND (
     -- Its clock may be wrong, so a step of more than a minute must not end a live lease.
-    :now<t+60 OR NOT EXISTS(
-        SELECT 1 FROM {messages} l INDEXED BY {m_lock}
-        WHERE l.locked_by IS NOT NULL AND l.locked_by<>{PARKED} AND l.lock_expiry>=t
-    )
+    :now<t+60 OR NOT EXISTS(SELECT 1 FROM {occupied})
 )
 
 -- name: other_lane

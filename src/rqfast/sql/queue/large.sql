@@ -14,11 +14,8 @@ INSERT OR FAIL INTO {messages}(group_id,event,due,published_at)
 SELECT column1, column2, {t}, {t} FROM {bound_pairs}
 WHERE column1 IS NOT NULL
 
--- name: publish_bound_events
+-- name: publish_bound_rows
 -- parameters: lane
--- After publish_full, fill in the events that its rows left empty. Each pair is the position of a row and its event.
--- The pairs follow :lane. The INSERT always conflicts, as in claim_heads.
-INSERT INTO {messages}(seq,group_id,event)
-SELECT {first_seq}+column1,'',column2 FROM {bound_pairs}
-WHERE (SELECT 1 FROM {messages} m WHERE m.seq={first_seq}+column1)  -- Dedup or a lost ack may have dropped the row.
-ON CONFLICT(seq) DO UPDATE SET event=excluded.event
+-- Adds to publish_full. Each pair is a bound_row and its event. The pairs follow :lane.
+INSERT INTO {storing} SELECT :lane,{t},column1->>{bound_row.position},column1->{bound_row.row},column2
+FROM {bound_pairs} WHERE column1 IS NOT NULL

@@ -14,11 +14,6 @@ FROM {limit_claims} c WHERE c.prefix={x}.prefix AND c.at>{t}-{x}.seconds ORDER B
 -- fragment: last_claim
 FROM {limit_claims} c WHERE c.prefix={x}.prefix ORDER BY c.at DESC,c.number DESC LIMIT 1
 
--- name: m_running
--- needed if: {needs_room}
--- Leases without the parked messages, of which there can be many.
-CREATE INDEX IF NOT EXISTS {m_running} ON {messages}(group_id,lock_expiry) WHERE locked_by<>{PARKED}
-
 -- fragment: has_limit
 EXISTS(SELECT 1 FROM {limits} WHERE NOT ended)
 
@@ -26,19 +21,13 @@ EXISTS(SELECT 1 FROM {limits} WHERE NOT ended)
 -- True if a limit exists, or a trigger that reads the view {room}. The triggers outlast the last limit.
 {has_limit} OR EXISTS(SELECT 1 FROM sqlite_master WHERE name='{limit_claim}')
 
--- name: occupied
--- needed if: {needs_room}
-CREATE VIEW IF NOT EXISTS {occupied} AS
-SELECT group_id AS id, lock_expiry AS until FROM {messages} INDEXED BY {m_running}
-WHERE locked_by<>{PARKED} AND lock_expiry>={t}
-
 -- name: room
 -- needed if: {needs_room}
 -- Each limit with the number of claims that it allows now. If there are none, `until` is when that may change.
 CREATE VIEW IF NOT EXISTS {room} AS
 SELECT prefix,upto,again,max(0,min(
     -- Free places for running groups. A part of the limit that is not set allows 1e9.
-    ifnull(l.running-(SELECT count(DISTINCT r.id) FROM {occupied} r WHERE id>=prefix AND id<upto),1e9)
+    ifnull(l.running-(SELECT count(*) FROM {occupied} r WHERE id>=prefix AND id<upto),1e9)
     -- Claims that the rate has left. The log is numbered, so two of its rows give the count.
     ,ifnull(l.claims-ifnull((SELECT c.number {last_claim(l)})+1-(SELECT c.number {first_claim(l)}),0),1e9)
 )) AS places,
@@ -56,8 +45,7 @@ BEGIN
     -- A line that is due must be served first, or this group would jump it. Here, `places` is 0 in that case.
     SELECT prefix,NEW.turn,OLD.rowid,again>{t} IS NOT 0 OR again={OPEN} FROM {limits_of(NEW.group_id)} WHERE ended=0
     ON CONFLICT DO UPDATE SET turn=NEW.turn,tried=OLD.rowid,places=iif(
-        -- What a turn has claimed has no lease yet. So the places are counted only at the first claim of a turn, and
-        -- only if few are left.
+        -- Counting the places is slow. So do it only at the first claim of a turn, and only if few are left.
         turn=NEW.turn
         ,places
         ,excluded.places*iif(places>9,places,(SELECT places FROM {room} WHERE prefix=excluded.prefix))

@@ -58,34 +58,33 @@ WHEN NOT (OLD.ready_at IN (0,{LIMITED}) AND NEW.ready_at IN (0,{LIMITED}))  -- I
     AND (NEW.ready_at<>OLD.ready_at OR NEW.paused)  -- A paused group has the same ready_at with and without a lease.
     AND EXISTS(SELECT 1 FROM {limits} INDEXED BY {l_again} WHERE again IS NOT NULL)
 BEGIN
-    -- The INSERT always conflicts. An UPDATE would read all limits if the statistics say that there are few.
-    INSERT INTO {limits}(prefix,upto) SELECT l.prefix,'' FROM {limits_of(NEW.group_id)} WHERE +l.again>{t}
-    ON CONFLICT(prefix) DO UPDATE SET again={t};
+    UPDATE {limits} SET again={t}
+    WHERE prefix IN (SELECT substr(NEW.group_id,1,size) FROM {limit_sizes}) AND +again>{t};
 END
 
 -- name: line_pick
 -- parameters: count, names
 -- Pick the first due lines, the lines around them, and the lines around the JSON list :names. It has what the claims
--- of this request are restricted to. The INSERT always conflicts, as in claim_heads.
-INSERT INTO {limits}(prefix,upto)
-SELECT l.prefix,'' FROM (
-    SELECT * FROM (
-        SELECT prefix AS name FROM {limits} INDEXED BY {l_again} WHERE again<={t} ORDER BY again,prefix LIMIT :count
-    )
-    UNION ALL
-    SELECT value FROM json_each(:names)
-) CROSS JOIN {limits_of(name)}
-WHERE l.again IS NOT NULL
-ON CONFLICT(prefix) DO UPDATE SET again={PICKED}
+-- of this request are restricted to.
+UPDATE {limits} SET again={PICKED} WHERE +again IS NOT NULL AND prefix IN (
+    SELECT substr(name,1,size) FROM (
+        SELECT * FROM (
+            SELECT prefix AS name FROM {limits} INDEXED BY {l_again} WHERE again<={t} ORDER BY again,prefix LIMIT :count
+        )
+        UNION ALL
+        SELECT value FROM json_each(:names)
+    ) CROSS JOIN {limit_sizes}
+)
 
 -- name: line_gather
 -- Put all groups that are ahead of a picked line into it, so that none jumps the line. A backlog takes several
--- requests. The INSERT always conflicts.
-INSERT INTO {groups}(rowid,group_id,waits_for)
-SELECT g.rowid,g.group_id,l.prefix FROM {limits} l INDEXED BY {l_again} CROSS JOIN {ahead} AND l.again={PICKED}
-ORDER BY l.prefix DESC LIMIT 10000
-ON CONFLICT(rowid) DO UPDATE SET ready_at={LIMITED}, waits_for=excluded.waits_for
-    WHERE ready_at=0 OR waits_for<excluded.waits_for  -- The narrowest limit wins.
+-- requests. The narrowest limit wins.
+UPDATE {groups} INDEXED BY {g_key}
+SET ready_at={LIMITED},waits_for=(SELECT max(l.prefix) FROM {limits_of(group_id)} WHERE +l.again={PICKED})
+WHERE group_id IN (
+    SELECT g.group_id FROM {limits} l INDEXED BY {l_again} CROSS JOIN {ahead} AND l.again={PICKED}
+    ORDER BY l.prefix DESC LIMIT 10000
+)
 
 -- name: line_open
 -- parameters: count
@@ -98,7 +97,7 @@ WHERE l.again={PICKED} AND NOT EXISTS(SELECT 1 FROM {ahead})
 ORDER BY l.prefix DESC
 
 -- name: opening
--- A view with a trigger is SQLite's procedure. Each inserted row is a call, which can have a LIMIT of its own.
+-- A procedure, so that each line can have a LIMIT of its own.
 CREATE VIEW IF NOT EXISTS {opening}(prefix,upto,places,wanted,wider) AS SELECT 0,0,0,0,0 WHERE 0
 
 -- name: opening_do
@@ -133,7 +132,7 @@ BEGIN
         waits_for=NEW.wider,
         asked=ifnull(asked,NEW.asked),
         -- A group that is blocked for another reason must not keep a place.
-        ready_at=ifnull(nullif({ready_at},{LIMITED}),{LIMITED}*(NEW.wider NOTNULL))
+        ready_at=ifnull(nullif({ready_at({groups})},{LIMITED}),{LIMITED}*(NEW.wider NOTNULL))
     WHERE rowid=NEW.r AND waits_for IS NOT NEW.wider;
 END
 

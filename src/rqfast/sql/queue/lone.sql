@@ -21,7 +21,6 @@ INSERT INTO {finishing} VALUES({lone_settlement})
 
 -- name: lone_nack
 -- parameters: lane, number, now, seq, token, group_id, seconds
--- :seconds is NULL for a nack without a delay.
 INSERT INTO {nacking} VALUES({lone_settlement},:seconds)
 
 -- name: lone_extend
@@ -34,7 +33,7 @@ INSERT INTO {extending} VALUES({lone_settlement},:seconds) {stored_outcome}
 -- fragment: lone_lease
 -- Return the leased message, or else the lane's number. Both are there only after the procedure has run. So the client
 -- would notice if SQLite computed RETURNING earlier.
-RETURNING ifnull((SELECT v FROM {granted} WHERE until=t+:visibility AND holder=:new_token),{noted(n)}) AS v,t
+RETURNING ifnull((SELECT v FROM {lone_head} WHERE until=t+:visibility AND holder=:new_token),{noted(n)}) AS v,t
 
 -- fragment: refuse
 -- Undo the whole statement. Each procedure checks the lane's number before it gets here. So this error also proves that
@@ -49,9 +48,9 @@ paused OR next_timer<={t} OR EXISTS(SELECT 1 FROM {limits})
 -- fragment: finish_message
 -- Begin a request, and ack one message.
 REPLACE INTO {lane}(lane,n,at,lost_a) VALUES(:lane,{next_number},{t},'[]');
-UPDATE {state} SET t=ifnull((SELECT {t} {own_message}),{refuse});
+UPDATE {state} SET t=ifnull((SELECT {t} {own_lease}),{refuse});
 DELETE FROM {messages} WHERE seq=:seq;
-UPDATE {groups} SET ready_at={ready_at} WHERE group_id=:group_id;
+UPDATE {groups} SET {free({groups})} WHERE group_id=:group_id;
 DELETE FROM {groups} WHERE group_id=:group_id AND ready_at={EMPTY}
 
 -- fragment: lease_first
@@ -61,14 +60,8 @@ UPDATE {state} SET turn=turn+2,t=iif(
     OR EXISTS(SELECT 1 FROM {groups} INDEXED BY {g_due} WHERE ready_at<>0 AND ready_at<={t})  -- It needs wake_due.
     ,{refuse},{t}
 );
-UPDATE {groups} SET {stamp}
-WHERE rowid=(SELECT rowid FROM {groups} INDEXED BY {g_ready} WHERE ready_at=0 ORDER BY turn,rowid LIMIT 1);
-UPDATE {messages} SET locked_by=:new_token,lock_expiry={t}+:visibility,attempts=attempts+1
-WHERE seq=(
-    -- ready_at may be too early, so the stamped group may still be blocked. Refuse then, because only a fuller form
-    -- tries the next groups.
-    SELECT ifnull(
-        (SELECT iif(k.due<={t} AND {not_expired({t})} AND g.paused=0 AND NOT {live({t})},k.seq,NULL) {head}),{refuse}
-    )
-    FROM {groups} g INDEXED BY {g_due} WHERE ready_at<>0 AND ready_at={t}+:visibility AND turn={turn}
+UPDATE {groups} SET {new_lease(:new_token)} WHERE rowid=(
+    -- ready_at may be too early, so the group may still be blocked. Only a fuller form tries the next groups.
+    SELECT iif({claimable({t})},rowid,{refuse}) FROM {groups} g INDEXED BY {g_ready} WHERE ready_at=0
+    ORDER BY turn,rowid LIMIT 1
 )

@@ -15,7 +15,7 @@ max(:now,t)
 
 -- fragment: claimable_at
 -- The claim's own test of group g at the time {x}.
-g.priority>=:min_priority AND g.paused=0 AND (SELECT k.due {head})<={x} AND NOT {live({x})}
+g.priority>=:min_priority AND {claimable({x})}
 
 -- fragment: look_again
 -- When to poll again: when the next group is ready, which is {x}, or at the next timer or line. 0 if a timer is due.

@@ -54,18 +54,9 @@ UPDATE {state} SET turn=NULL WHERE (SELECT count(*) FROM sqlite_master WHERE nam
 {unblocked} WHERE {has_prefix(id)} AND ready_at+0=0
 
 -- name: claim_indexed
--- parameters: count, visibility, bounds
+-- parameters: count, visibility, bounds, min_priority, token
 {claim_groups(SELECT turn, r, id FROM {indexed_groups})}
 
--- fragment: ranked_of
-SELECT turn, r, id FROM ranked WHERE priority={x} AND :min_priority<={x}
-
 -- name: claim_indexed_high
--- parameters: count, visibility, bounds, min_priority
--- The same with a min_priority, merged from one index walk for each priority.
-{claim_groups(
-    WITH ranked AS NOT MATERIALIZED (
-        SELECT * FROM {unblocked} WHERE {has_prefix(id)} AND {line_or_time}=0 AND priority<>0
-    )
-    {ranked_of(1)} UNION ALL {ranked_of(2)} UNION ALL {ranked_of(3)} UNION ALL {ranked_of(4)}
-)}
+-- parameters: count, visibility, bounds, min_priority, token
+{claim_groups({of_priorities({unblocked} WHERE {has_prefix(id)} AND {line_or_time}=0 AND priority<>0)})}

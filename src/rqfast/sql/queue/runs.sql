@@ -1,134 +1,116 @@
--- A run is several consecutive messages of one group, claimed by one worker. Its token ends with "+" and the turn of
--- the group. When its lease has expired, the next claim from the group changes the turn, which ends the whole run.
--- Only the settlements of a run have a turn in their rows. followers.sql claims runs. These statements add to
--- those of settle.sql.
+-- A run is one lease of several consecutive messages of a group. The group's row has the place up to which it reaches,
+-- so its size does not depend on their number. Its token ends with "+" and the turn of the claim, by which a client
+-- knows that it is a run. These statements add to those of claim.sql and settle.sql.
 
--- fragment: is_run
--- True if message {x} is part of a run.
-rtrim({x}.locked_by,'0123456789') GLOB '~*+'
+-- fragment: run_end
+-- Without the plus signs, SQLite would bound a range of the places by the rank alone, because of the columns' types.
+(+{x}.last_rank,+{x}.last_due,+{x}.last_seq)
 
--- fragment: run_ended
--- True if the run of row j with turn {x} has ended.
-NOT EXISTS(SELECT 1 FROM {groups} g INDEXED BY {g_key} WHERE g.group_id=j.value->>{lease.group} AND g.turn={x})
+-- fragment: in_run
+-- True if the run of group {x} covers the place k, whose notes are n. Some messages before its end are not part of it.
+(k.rank,k.due,k.seq)<={run_end({x})}
+AND k.seq<={x}.newest  -- It was not published after the claim.
+AND (
+    n.outside={x}.token  -- It has returned to the queue after the claim.
+    OR n.attempts=0 AND n.expires<={x}.last_claimed_at  -- It had expired.
+) IS NOT 1
 
--- fragment: run_message
--- The first message of m's run that {x} finds.
-(SELECT seq FROM {messages} INDEXED BY {m_head} WHERE locked_by=m.locked_by AND group_id=m.group_id AND {x})
+-- fragment: run_of
+-- The messages in the run of group {x}, as k and n.
+{places} k LEFT JOIN {notes} n ON n.seq=k.seq WHERE {x}.newest IS NOT NULL AND k.group_id={x}.group_id AND {in_run({x})}
 
--- fragment: run_before
--- The message just before m in its run: with the same due time, else due earlier, else with a smaller rank.
-coalesce(
-    {run_message(rank=m.rank AND due=m.due AND seq<m.seq ORDER BY seq DESC)}
-    ,{run_message(rank=m.rank AND due<m.due ORDER BY due DESC,seq DESC)}
-    ,{run_message(rank<m.rank ORDER BY rank DESC,due DESC,seq DESC)}
+-- fragment: first_in_run
+(SELECT k.seq FROM {run_of({x})} ORDER BY k.rank,k.due,k.seq LIMIT 1)
+
+-- fragment: of_claim
+-- True if the token {x} belongs to the claim, which means that it begins with :token. Only digits follow, and a colon
+-- sorts just after them.
+{x} BETWEEN :token AND :token||':'
+
+-- name: run_pick
+-- parameters: token, visibility, depth, count, bytes
+-- short: run_count=n size_before=z is_end=e
+-- Make each lease of the claim a run. The runs share :count messages and :bytes. Only a worker gives a :depth. It takes
+-- several runs, so their tokens also have the seq of the head.
+UPDATE {groups} AS g INDEXED BY {g_due} SET token=token||iif(:depth,head||'+','')||turn,is_whole=1
+,(newest,last_rank,last_due,last_seq)=(
+    WITH claim(run_count) AS (SELECT count(*) FROM {claimed} WHERE until={t}+:visibility AND {of_claim(token)})
+    SELECT (SELECT max(seq) FROM {messages}),rank,due,seq FROM (
+        -- The sizes add up, so with max(), SQLite takes the other columns from the last message that fits.
+        SELECT rank,due,seq,max(size_before) FROM (
+            SELECT rank,due,seq,is_end,total(iif(is_end,{NEVER},max(size,1))) OVER (
+                ORDER BY rank,due,seq ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING
+            ) size_before
+            FROM (SELECT *,is_early OR :depth AND comes_alone is_end FROM {run_choice}) WHERE group_id=g.group_id
+            ORDER BY rank,due,seq LIMIT min(ifnull(:depth,:count),(SELECT max(1,:count/run_count) FROM claim))
+        )
+        WHERE seq=head OR is_end IS NOT 1 AND size_before<(SELECT :bytes/run_count FROM claim)
+    )
 )
+WHERE ready_at<>0 AND ready_at={t}+:visibility AND token=:token
 
--- row: run_ack
-position, seq, turn, previous_seq
+-- name: run_claim
+-- parameters: token, visibility
+-- Like claim_heads. One more column has the rest of each run.
+{deliver({of_claim(token)})},(SELECT text FROM {run_texts} WHERE group_row=r)
 
--- name: run_acks
--- parameters: rows, lane
--- After ack_verdict. Save a run_ack for each ack of a run. run_ack_verdict reads them.
-UPDATE {lane} SET picked=(
-    SELECT json_group_array((
-        -- Unlike a join, a subquery finds the message by its seq whatever the statistics say. A lost ack gives NULL.
-        SELECT json_array(j.key,m.seq,j.value->>{ack.turn},{run_before}) FROM {messages} m WHERE {same_lease}
-    ))
-    FROM json_each(:rows) j
-    WHERE j.value->>{ack.turn} IS NOT NULL
-)
-WHERE lane=:lane
+-- fragment: run_rows
+{claim_columns({x})},m.due FROM {groups} g INDEXED BY {g_running} CROSS JOIN {queued} m
+WHERE g.lease_end IS NOT NULL AND {of_claim(g.token)}
+    AND m.group_id=g.group_id AND (m.rank,m.due,m.seq)<={run_end(g)} AND m.token IS NOT NULL
+
+-- name: run_read
+-- parameters: token
+-- The messages of the runs of a claim, read after a lost reply.
+{run_rows({fields(m.)})}
+
+-- name: run_read_bare
+-- parameters: token
+-- Like run_read, but without the events, if no caller waits. claim_read_bare says why.
+{run_rows({bare_fields})}
 
 -- name: run_ack_verdict
--- parameters: _, lane
--- short: item=x item_number=n item_count=v position=k ended=o in_order=f run=w
--- short: token=b its_rank=r its_due=d its_seq=s
--- Add to lost_a. An ack of an ended run gets one item, its position. The first ack of a run that is out of order, and
--- all after it, get a second one, -1-position. The client raises OutOfOrder for these.
-UPDATE {lane} SET picked=NULL, lost_a=(
-    SELECT json_group_array(item) FROM (
-        SELECT value AS item FROM json_each(lost_a)
-        UNION ALL
-        SELECT iif(item_number,-1-position,position)
-        FROM (
-            SELECT position, iif(ended,1,2*(
-                -- True if this ack, or that of an earlier message of the run, is out of order.
-                0=min(in_order) OVER (PARTITION BY token ORDER BY its_rank,its_due,its_seq ROWS UNBOUNDED PRECEDING)
-            )) AS item_count
-            FROM (
-                SELECT
-                    j.value->>{run_ack.position} AS position,
-                    m.locked_by AS token, m.rank AS its_rank, m.due AS its_due, m.seq AS its_seq,
-                    NOT EXISTS(
-                        SELECT 1 FROM {groups} g INDEXED BY {g_key}
-                        WHERE g.group_id=m.group_id AND g.turn=j.value->>{run_ack.turn}
-                    ) AS ended,
-                    -- If the run has a previous message, it must be acked too, and earlier in the list.
-                    j.value->>{run_ack.previous_seq} IS lag(m.seq) OVER run
-                        AND j.value->>{run_ack.position}>lag(j.value->>{run_ack.position},1,-1) OVER run AS in_order
-                FROM json_each(picked) j
-                CROSS JOIN {messages} m NOT INDEXED ON m.seq=j.value->>{run_ack.seq}
-                WINDOW run AS (PARTITION BY m.locked_by ORDER BY m.rank,m.due,m.seq)
-            )
-        ), (SELECT 0 AS item_number UNION ALL SELECT 1)
-        WHERE item_number<item_count
+-- parameters: seqs, lane, leases, in_order
+-- Takes the place of ack_verdict if any ack belongs to a run. With :in_order, the client knows that it acks each run
+-- from its head on. The messages of a run that is still whole then need no test.
+{save_lost_acks(
+    NOT (:in_order AND EXISTS(
+        SELECT 1 FROM {groups}
+        WHERE group_id=(SELECT value FROM json_each(holder.value)) AND token=holder.key AND newest AND is_whole
+    ))
+    AND NOT EXISTS(SELECT 1 FROM {queued} WHERE {has_seq(j.key+0)} AND {is_acks_lease})
+)}
+
+-- name: run_ack_delete
+-- Takes the place of ack_delete if the client does not know that.
+INSERT INTO {removing_first} {accepted_acks} ORDER BY key
+
+-- name: run_ack_order
+-- parameters: seqs, lane
+-- An ack whose message is still there was out of order. Add it to lost_a twice, as its position and as -1-position. The
+-- client raises OutOfOrder for these.
+UPDATE {lane} SET lost_a=(
+    WITH early AS (
+        SELECT key FROM json_each(:seqs) j
+        WHERE key NOT IN {lost_acks} AND (SELECT 1 FROM {messages} WHERE seq=j.value)
     )
+    SELECT json_group_array(value)
+    FROM (SELECT value FROM json_each(lost_a) UNION ALL SELECT key FROM early UNION ALL SELECT -1-key FROM early)
 )
 WHERE lane=:lane
 
--- name: run_settle_verdict
+-- name: run_cut
 -- parameters: rows, lane
--- short: position=x
--- After settle_verdict. Add the settlements of ended runs.
-UPDATE {lane} SET lost_n=(
-    SELECT json_group_array(position) FROM (
-        SELECT value AS position FROM json_each(lost_n)
-        UNION ALL
-        SELECT j.key FROM json_each(:rows) j
-        WHERE j.value->>{settle.turn} IS NOT NULL AND {run_ended(j.value->>{settle.turn})}
-    )
-)
-WHERE lane=:lane
+-- If a message goes back to the queue, so does the rest of its run.
+INSERT INTO {cutting}
+SELECT value->>{settle.group},(SELECT rank FROM {messages} WHERE seq=value->>{settle.seq})
+    ,(SELECT {due_of(m)} FROM {messages} m WHERE seq=value->>{settle.seq}),value->>{settle.seq}
+FROM {accepted} AND {goes_back}
 
--- name: run_rest
--- parameters: rows, lane
--- short: returned=c its_group=g token=b its_rank=r its_due=d its_seq=s
--- Before settle_apply, which may move the message. If a message is returned, unclaim the rest of its run.
--- The INSERT always conflicts. Unlike UPDATE FROM, it fixes the order of the join whatever the statistics say.
-INSERT INTO {messages}(seq,group_id,event) SELECT m.seq,'',''
-FROM (
-    SELECT
-        j.value->>{settle.group} AS its_group,
-        j.value->>{settle.token} AS token,
-        (SELECT rank FROM {messages} WHERE seq=j.value->>{settle.seq}) AS its_rank,  -- A join could scan the table.
-        (SELECT due FROM {messages} WHERE seq=j.value->>{settle.seq}) AS its_due,
-        j.value->>{settle.seq} AS its_seq
-    FROM json_each(:rows) j
-    WHERE j.value->>{settle.turn} IS NOT NULL
-        AND j.value->>{settle.op} IN ({NACK},{PARK},{DEFER},{UNCLAIM})
-        AND j.key NOT IN {lost_others}
-    ORDER BY j.key LIMIT 1000000  -- LIMIT materializes the list.
-) returned
-CROSS JOIN {messages} m INDEXED BY {m_lock}
-WHERE unlikely(m.group_id=its_group) AND m.locked_by=token AND (m.rank,m.due,m.seq)>(its_rank,its_due,its_seq)
-ON CONFLICT(seq) DO UPDATE SET locked_by=NULL, lock_expiry=0, attempts=attempts-1, started=nullif(started,attempts)
-WHERE locked_by IS NOT NULL  -- A message comes twice if two messages before it are returned.
+-- fragment: advance
+-- What to set when the run of group {x} may have lost messages.
+leased={first_in_run({x})},is_whole=0
 
--- name: run_extend
--- parameters: rows, lane
--- short: extended=c its_group=g token=b seconds=a
--- After settle_apply. Extend the whole run. The INSERT always conflicts, as in run_rest.
-INSERT INTO {messages}(seq,group_id,event,lock_expiry) SELECT m.seq,'','',{t}+seconds
-FROM (
-    SELECT
-        j.value->>{settle.group} AS its_group,
-        j.value->>{settle.token} AS token,
-        j.value->>{settle.argument} AS seconds,
-        max(j.key)  -- SQLite takes the other columns from this row, so the last extension counts.
-    FROM json_each(:rows) j
-    WHERE j.value->>{settle.turn} IS NOT NULL AND j.value->>{settle.op}={EXTEND} AND j.key NOT IN {lost_others}
-    GROUP BY token
-) extended
-CROSS JOIN {messages} m INDEXED BY {m_lock}
-WHERE unlikely(m.group_id=its_group) AND m.locked_by=token
-ON CONFLICT(seq) DO UPDATE SET lock_expiry=excluded.lock_expiry
+-- name: run_advance
+-- Before groups_free.
+UPDATE OR FAIL {groups} AS g INDEXED BY {g_key} SET {advance(g)},{new_head(g)} WHERE {in_request} AND newest IS NOT NULL

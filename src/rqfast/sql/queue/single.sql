@@ -4,6 +4,8 @@
 -- These statements have neither IN nor RETURNING. SQLite makes a temporary table for each of these (SQLite 3.53.2,
 -- `sqlite3CodeRhsOfIN` and `sqlite3FinishCoding`), which costs more than another statement. tests/model/test_single.py
 -- checks that the statements leave the same rows as the general ones.
+--
+-- parameters: seq, token, group_id, seconds
 
 -- name: single_clock
 -- parameters: now
@@ -20,15 +22,19 @@ INSERT INTO {messages}(group_id,event,due,published_at) VALUES(:group_id,:event,
 -- fragment: add_group
 -- Like publish_groups. A publish does not move the queue's turn, so this computes the turn of a new group itself, and
 -- needs no clock_step to set `fresh`.
-INSERT INTO {groups}(group_id,priority,turn) VALUES(:group_id,:priority,(SELECT turn-1 FROM {state}))
+INSERT INTO {groups}(group_id,priority,turn,head,head_due)
+SELECT :group_id,:priority,(SELECT turn-1 FROM {state}),k.seq,k.due {first_of(:group_id)}
 {or_update_group}
 
 -- name: single_group
 -- parameters: group_id, priority
 {add_group}
 
--- fragment: own_message
-FROM {messages} WHERE seq=:seq AND locked_by=:token AND group_id=:group_id
+-- fragment: is_own_lease
+group_id=:group_id AND token=:token AND leased=:seq
+
+-- fragment: own_lease
+FROM {groups} WHERE {is_own_lease}
 
 -- name: single_step
 -- parameters: now, turns
@@ -37,38 +43,32 @@ UPDATE OR FAIL {state} SET t=max(t,:now),fresh=turn-1,turn=turn+:turns
 WHERE id=1  -- SQLite has less to do if it knows that there is only one row.
 
 -- name: single_held
--- parameters: seq, token, group_id
 -- Return a row unless the lease was lost.
-SELECT seq {own_message}
+SELECT leased {own_lease}
 
 -- name: single_ack
--- parameters: seq, token, group_id
-DELETE {own_message}
+DELETE FROM {messages} WHERE seq=(SELECT leased {own_lease})
 
--- name: single_ready
--- parameters: group_id
--- Like groups_ready.
-UPDATE OR FAIL {groups} INDEXED BY {g_key} SET ready_at={ready_at} WHERE group_id=:group_id
+-- fragment: failure
+-- :seconds is NULL for a nack without a delay.
+:seq,:group_id,1,1,{t}+:seconds
 
--- name: single_stamp
--- parameters: visibility
+-- fragment: note_failure
+-- What giving_back_do notes for a NACK or a PARK that counts and has no error. {x} gives the row `failure`.
+INSERT INTO {notes}(seq,group_id,attempts,failures,parked_until) {x}
+ON CONFLICT(seq) DO UPDATE SET attempts=attempts+1,failures=failures+1,started=NULL,parked_until=excluded.parked_until
+
+-- name: single_nack
+{note_failure(SELECT {failure} {own_lease})}
+
+-- name: single_free
+-- Like groups_free.
+UPDATE OR FAIL {groups} AS g SET {free(g)} WHERE {is_own_lease}
+
+-- name: single_claim
+-- parameters: token, visibility
 -- Like claim_any, for one group.
-UPDATE OR FAIL {groups} INDEXED BY {g_key} SET {stamp}
-WHERE group_id=(SELECT id FROM {any} WHERE {going} ORDER BY turn,r LIMIT 1)
-
--- name: single_lease
--- parameters: token, visibility
--- Like claim_heads. No group is stamped if a limit has refused it.
-UPDATE OR FAIL {messages} SET {new_lease} WHERE seq=(SELECT h FROM {served} WHERE {just_stamped}) AND {not_expired({t})}
-
--- name: single_claimed
--- parameters: token, visibility
--- The leased message as claim_read returns it, the time and the hint. Without a message, seq is NULL.
-SELECT seq,CAST(m.group_id AS TEXT) AS id,event,rank,headers,published_at,"key",attempts,lock_expiry
-    ,max(priority,0) AS priority,g.turn,expires,t,hint
-FROM (SELECT t,turn,{plain_hint} AS hint FROM {state}) s
-LEFT JOIN {groups} g INDEXED BY {g_due} ON ready_at<>0 AND ready_at=t+:visibility AND g.turn=s.turn
-LEFT JOIN {messages} m INDEXED BY {m_lock} ON m.group_id=g.group_id AND lock_expiry=ready_at AND locked_by=:token
+UPDATE OR FAIL {groups} SET {new_lease(:token)} WHERE rowid=(SELECT r FROM {any} WHERE {going} ORDER BY turn,r LIMIT 1)
 
 -- name: single_outcome
 -- The last seq, the time, and the hint of outcome.

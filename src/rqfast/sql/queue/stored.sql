@@ -24,7 +24,7 @@ INSERT INTO {acking} VALUES(:lane,:number,{new_time},:seq,:token,:group_id,{x})
 -- fragment: stored_outcome
 -- Return what the statement outcome does. SQLite must compute it after the procedure has run. Otherwise it would have
 -- the lane's old number, which the client would notice.
-RETURNING (SELECT v FROM {told} WHERE id=:lane) AS v,t
+RETURNING (SELECT v FROM {lane_outcome} WHERE id=:lane) AS v,t
 
 -- name: stored_ack
 -- parameters: lane, number, now, seq, token, group_id
@@ -41,14 +41,12 @@ RETURNING (SELECT v FROM {told} WHERE id=:lane) AS v,t
 -- parameters: _, _, now
 -- Like clock_step, for a claim without an ack.
 UPDATE {state} SET t=max(t,:now),turn=turn+2
--- The view is never read. It makes this statement fail if a table or an index of the claim is missing, which rolls the
--- request back. If only the claim failed, rqlite v8 would commit the rest, because the claim has RETURNING.
-WHERE 1 OR EXISTS(SELECT 1 FROM {any})
+WHERE {all_exist({any})}
 
 -- fragment: call_leasing
 -- Lease the head of the first group in {x}, and end the request.
-INSERT INTO {leasing} VALUES({t},{turn},:token,:visibility,(SELECT r FROM {x} ORDER BY turn,r LIMIT {going}))
-{stored_outcome},(SELECT v FROM {taken} WHERE until=t+:visibility AND of_turn=turn) AS m
+INSERT INTO {leasing} VALUES({t},:token,:visibility,(SELECT r FROM {x} ORDER BY turn,r LIMIT {going}))
+{stored_outcome},(SELECT v FROM {stored_head} WHERE until=t+:visibility AND holder=:token) AS m
 
 -- name: stored_claim_any
 -- parameters: token, visibility, _, lane

@@ -28,9 +28,16 @@ from ...messages import (
 )
 from .paused_groups import PausedGroups, PauseReader
 
-PARKED = "__parked__"
 STATES = ("ready", "running", "retrying", "delayed", "paused", "sleeping", "failing")
 ORDERS = ("oldest", "depth", "attempts", "name", "blocked")
+# The groups that a page for a state reads, if they are not all (sql/operate/groups.sql).
+SOURCES = {
+    "running": ("running",),
+    "retrying": ("retrying",),
+    "sleeping": ("retrying",),
+    "failing": ("retrying",),
+    "paused": ("paused", "all"),
+}
 # The maximum number of claims in a rate. The queue stores the time of each.
 MAX_CLAIMS = 100_000
 # The sort key of groups without a message, in the order "oldest".
@@ -174,7 +181,7 @@ class AdminFactory:
 
     def stats(self) -> Job[Stats]:
         now = self._now()
-        others = [[name, now] for name in ("stats_held", "stats_queue", "stats_followers")]
+        others = [[name, now] for name in ("stats_held", "stats_queue")]
         return self.pauses.read(lambda paused: self._query(_stats, self._tally("stats_ready", now, paused), *others))
 
     def groups(self, state: Any, order: Any, limit: Any, after: Any, prefix: Any) -> Job[list[GroupInfo]]:
@@ -189,18 +196,23 @@ class AdminFactory:
         first = "" if prefix is None else self._prefixes.check(prefix)
         bounds = orjson.dumps([first, prefix_upper_bound(first)]).decode()
         size = validation.validate_page_size(limit)
-        page = [f"groups_{order}", self._now(), state, key, _as_json_list(name), size, bounds]
+        sources, form = SOURCES.get(state, ("all",)), "by_name" if order == "name" else "sorted"
+        page = [self._now(), state, key, _as_json_list(name), size, bounds]
         # A name alone has a place in the order only if the group still exists.
         check = [] if name is None or key is not None else [["group_there", _as_json_list(name)]]
 
         def answer(rows: list[Rows]) -> list[GroupInfo]:
-            if check and not rows[1][0][0]:
+            if check and not rows[-1][0][0]:
                 raise InvalidMessage(
                     f"after: group {name!r} does not exist any more; pass its GroupInfo instead", "after"
                 )
-            return [_group(row) for row in rows[0]]
+            return [_group(row) for found in rows[: len(sources)] for row in found]
 
-        return self.pauses.read(lambda paused: self._query(answer, [*page, paused.encoded], *check))
+        def query(paused: PausedGroups) -> Query[list[GroupInfo]]:
+            pages = [[f"groups_{one}_{form}", *page, paused.encoded, order, int(one == "paused")] for one in sources]
+            return self._query(answer, *pages, *check)
+
+        return self.pauses.read(query)
 
     def queues(self) -> Query[list[str]]:
         text = self._statements.opening["registry_read"]
@@ -258,7 +270,7 @@ class AdminFactory:
         return FoundMessage(
             **self._stored(row),
             state=state,
-            worker_id=worker_of_token(token) if token and token != PARKED else None,
+            worker_id=worker_of_token(token) if token else None,
             claimed_at=_time(claimed_at),
             done_at=float(done_at),
             expires_at=_time(expires),
@@ -292,14 +304,14 @@ class AdminFactory:
 
         def answer(rows: list[Rows]) -> list[WorkerInfo]:
             held = Counter[str | None]()
-            for token, count in rows[1] + rows[2]:
+            for token, count in rows[1]:
                 held[worker_of_token(token)] += count
             return [
                 WorkerInfo(name, float(started_at), float(seen_at), holds=held[name], **_about_worker(about))
                 for name, started_at, seen_at, about in rows[0]
             ]
 
-        return self._query(answer, ["workers", now], ["stats_tokens", now], ["stats_followers", now])
+        return self._query(answer, ["workers", now], ["stats_tokens", now])
 
     def limits(self) -> Job[list[Limit]]:
         """All limits."""
@@ -408,7 +420,7 @@ def _stats(rows: list[Rows]) -> Stats:
         queue_paused=bool(queue_paused),
         history_seconds=_time(keep),
         workers=workers,
-        in_work=in_work + sum(count for _, count in rows[3]),
+        in_work=in_work,
         sleeping=sleeping,
     )
 
@@ -463,7 +475,7 @@ def _group(row: list[Any]) -> GroupInfo:
         priority=priority,
         head_seq=seq,
         head_attempts=attempts or 0,
-        worker_id=worker_of_token(token) if held and token != PARKED else None,
+        worker_id=worker_of_token(token) if held and token else None,
         oldest_age=_age(now, published_at),
         limited_by=limited_by,
         sleeping=bool(sleeping),

@@ -386,7 +386,7 @@ class Settler:
         self.finish(delivery)
         self.counts.lost += delivery.size
         log.warning(
-            "%s: lost the lease of %s; if its handler ran, the result was discarded. Another worker took the message "
+            "%s: lost the lease of %s; if its handler ran, the result was discarded. Another worker took its group "
             "or an operator released it. If this happens often, raise visibility (%g s)",
             self._name, delivery, self._visibility, extra=delivery.log_fields,
         )  # fmt: skip
