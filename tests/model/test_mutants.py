@@ -31,6 +31,13 @@ Habits = dict[str, object]
 
 SEEDS = range(40)
 STEPS = 250
+
+
+def is_first(notices):
+    """Let an ack of a run notice the first message k only under this condition."""
+    return f"SELECT ifnull((SELECT k.seq FROM rqfast_5_places k WHERE k.seq=leased AND ({notices})),NEW.seq) FROM"
+
+
 # The histories that find these mutants soonest. They are only tried first, so changes of the model do not break them.
 FIRST_SEEDS = {
     "redrive of chosen ones ignores the group": 43,
@@ -385,29 +392,31 @@ RUNS: dict[str, list[Edit]] = {
     ],
     "the lease of a run never ends": [Edit("run_pick", "is_whole=1", "is_whole=1,lease_end=9e15")],
     "a run does not say in what order it comes": [Edit("run_texts", "ORDER BY k.rank,k.due,k.seq", "ORDER BY k.seq")],
-    "acks of a run in any order": [Edit("run_ack_delete", "removing_first", "removing")],
+    "acks of a run in any order": [Edit("removing_first_do", "SELECT leased FROM", "SELECT NEW.seq FROM")],
     "acks of a run, but for the one that is out of order": [
         Edit("run_ack_order", "SELECT key FROM json_each(?1)", "SELECT min(key) AS key FROM json_each(?1)"),
         Edit("run_ack_order", "seq=j.value))", "seq=j.value) HAVING count(*))"),
     ],
     "acks of a run follow one another, whatever is before them": [
-        Edit("removing_first_do", "ORDER BY", "AND k.seq IN (g.leased,NEW.seq) ORDER BY")
+        Edit("removing_first_do", "ORDER BY k.rank,k.due,k.seq", "ORDER BY k.rank DESC,k.due DESC,k.seq DESC")
     ],
     "acks of a run in one list in any order": [Edit("run_ack_delete", "ORDER BY key", "ORDER BY value")],
     "acks of a run see nothing before them that is due at the same time": [
-        Edit("removing_first_do", "k.due,k.seq LIMIT", "k.due,k.seq<>NEW.seq LIMIT")
+        Edit("removing_first_do", "SELECT leased FROM", is_first("(k.rank,k.due)<(NEW.rank,NEW.due)"))
     ],
     "acks of a run see nothing before them that is due before": [
-        Edit("removing_first_do", "k.due,k.seq LIMIT", "k.due<>rqfast_5_messages.due,k.seq LIMIT")
+        Edit("removing_first_do", "SELECT leased FROM", is_first("k.rank<NEW.rank OR k.due=NEW.due"))
     ],
     "acks of a run see nothing before them of a smaller rank": [
-        Edit("removing_first_do", "ORDER BY", "AND k.rank>=rqfast_5_messages.rank ORDER BY")
+        Edit("removing_first_do", "SELECT leased FROM", is_first("k.rank=NEW.rank"))
     ],
     "an ack that is out of order counts as lost": [Edit("run_ack_order", " UNION ALL SELECT -1-key FROM early", "")],
-    "an ack next to those of a run deletes nothing": [Edit("removing_first_do", ".group_id),seq)", ".group_id),0)")],
+    "an ack next to those of a run deletes nothing": [
+        Edit("removing_first_do", "SELECT leased FROM", "SELECT leased+0*newest FROM")
+    ],
     "acks of a run that has ended": [Edit("run_ack_verdict", "j.value AND token=holder.key", "j.value")],
     "settlements of a run that has ended": [
-        Edit("settle_verdict", "token=j.value->>1", "(token=j.value->>1 OR j.value->>1 GLOB '*+*')")
+        Edit("run_settle_verdict", "token=j.value->>1", "(token=j.value->>1 OR j.value->>1 GLOB '*+*')")
     ],
     "a nack of a run gives back nothing else": [Edit("run_cut", "IN (1,2,3,6)", "IN (2,3,6)")],
     "a parking in a run gives back nothing else": [Edit("run_cut", "IN (1,2,3,6)", "IN (1,3,6)")],
@@ -421,7 +430,7 @@ RUNS: dict[str, list[Edit]] = {
         )
     ],
     "what a nack of a run gives back has cost an attempt": [
-        Edit("cutting_do", "started=NULL WHERE +started=attempts+1", "attempts=attempts+1 WHERE 1")
+        Edit("cutting_do", "SET started=", "SET attempts=attempts+1,started=")
     ],
     "a nack of a run gives an attempt back twice": [Edit("giving_back_do", " AND NEW.is_held),", "),")],
     "a nack of a run gives back what is before": [Edit("cutting_do", "last_rank=NEW.rank", "last_rank=NEW.rank-1")],
@@ -623,6 +632,8 @@ LEASES: dict[str, list[Edit]] = {
     ],
     "the runs of a worker have other tokens": [Edit("run_pick", "head||'+'", "head||'0+'")],
 }
+
+
 MUTANTS = OLD | NEW | BESIDE | OPERATE | TIMERS | RUNS | AMONG | BOUND | KEYED | AGAIN | STEPS_SAVED | SINGLE | LEASES
 
 # Habits for mistakes that most histories do not reach.

@@ -183,6 +183,21 @@ def test_an_ack_does_not_read_the_rest_of_its_run(queues: Queues) -> None:
     assert not grown(queues, SHAPES["one group"], acks)
 
 
+def test_the_acks_of_a_run_do_not_read_the_messages_that_have_passed_it(queues: Queues) -> None:
+    def passed(queue: Queue, size: int) -> None:
+        queue.publish_many(("g", n) for n in range(50))
+
+    def acks(size: int, queue: Queue, counted: Counted, clock: Clock) -> None:
+        run = queue.claim_run(limit=50)
+        queue.publish_many(Message("g", n, rank=-1) for n in range(size))
+        queue.ack(run[0])
+        with counted("acks"):
+            assert not queue.ack_many(run[1:40])
+
+    small, large = (queues.work_after(passed, size, partial(acks, size)) for size in (SMALL, LARGE))
+    assert not growth(small, large, LARGE - SMALL, name_of)
+
+
 def shared_key(queue: Queue, size: int) -> None:
     """Many groups use one key. One group is deep with that key, and another with other keys."""
     queue.publish_many(Message(f"customer/{n}", n, key="profile") for n in range(size))

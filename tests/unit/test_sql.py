@@ -465,7 +465,7 @@ def test_settlements_do_not_read_the_messages_between_them(rows: int | None) -> 
     assert steps(2000) <= steps(200) + 10
 
 
-ACKS_OF_A_RUN = ("run_ack_delete", "run_ack_order", "ack_delete")
+ACKS_OF_A_RUN = ("run_ack_delete", "ack_delete", "run_ack_order")
 
 
 def run_work(rows: int | None, count: int) -> dict[str, int]:
@@ -492,7 +492,7 @@ def run_work(rows: int | None, count: int) -> dict[str, int]:
         ("run_claim", (token, 30.0)),
         ("run_read", (token,)),
         ("run_ack_verdict", (in_order, "lane", orjson.dumps({f"{token}{turn}": seqs}).decode(), 0)),
-        ("settle_verdict", (listed(EXTEND, 5.0), "lane")),
+        ("run_settle_verdict", (listed(EXTEND, 5.0), "lane")),
         ("settle_extend", (listed(EXTEND, 5.0), "lane")),
         ("run_cut", (listed(NACK, 0.0), "lane")),
         ("settle_back", (listed(NACK, 0.0), "lane")),

@@ -93,7 +93,7 @@ cdef class Program(StatementList):
 
     cdef int _settle_others(self, str rows, set actions, bint has_runs, bint refunds) except -1:
         parameters = [rows, self.lane]
-        self._add(SETTLE_VERDICT, parameters)
+        self._add(RUN_SETTLE_VERDICT if has_runs else SETTLE_VERDICT, parameters)
         if refunds:
             self._add(LIMIT_REFUND, parameters)
             self._add(TURN_REFUND, parameters)

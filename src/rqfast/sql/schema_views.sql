@@ -116,14 +116,19 @@ CREATE TRIGGER {removing_do} INSTEAD OF INSERT ON {removing} BEGIN
 END
 
 -- name: removing_first
-CREATE VIEW {removing_first}(seq) AS SELECT 0 WHERE 0
+CREATE VIEW {removing_first}(group_id,rank,due,seq) AS SELECT 0,0,0,0 WHERE 0
 
 -- name: removing_first_do
--- Delete a message unless its run has an earlier one.
+-- Delete a message if it is the first of its lease, and find the next one.
 CREATE TRIGGER {removing_first_do} INSTEAD OF INSERT ON {removing_first} BEGIN
-    DELETE FROM {messages} WHERE seq=NEW.seq
-        AND seq=ifnull((SELECT {first_in_run(g)} FROM {groups} g WHERE g.group_id={messages}.group_id),seq);
+    DELETE FROM {messages} WHERE seq=NEW.seq AND NEW.seq=(SELECT leased FROM {groups} WHERE group_id=NEW.group_id);
+    UPDATE {groups}
+    SET leased=(SELECT k.seq FROM {run_of({groups})} AND {is_behind} ORDER BY k.rank,k.due,k.seq LIMIT 1)
+    WHERE group_id=NEW.group_id AND leased=NEW.seq;
 END
+
+-- fragment: is_behind
+(k.rank,k.due,k.seq)>(+NEW.rank,+NEW.due,+NEW.seq)
 
 -- name: burying
 CREATE VIEW {burying}(seq,reason,error) AS SELECT 0,0,0 WHERE 0
@@ -146,7 +151,7 @@ CREATE VIEW {cutting}(group_id,rank,due,seq) AS SELECT 0,0,0,0 WHERE 0
 CREATE TRIGGER {cutting_do} INSTEAD OF INSERT ON {cutting} BEGIN
     UPDATE {notes} SET started=nullif(started,attempts+1),parked_until=NULL WHERE seq IN (
         SELECT k.seq FROM {groups} g INDEXED BY {g_key} CROSS JOIN {run_of(g)}
-            AND g.group_id=NEW.group_id AND (k.rank,k.due,k.seq)>(+NEW.rank,+NEW.due,+NEW.seq)
+            AND g.group_id=NEW.group_id AND {is_behind}
     );
     UPDATE {groups} SET last_rank=NEW.rank,last_due=NEW.due,last_seq=NEW.seq
     WHERE group_id=NEW.group_id AND (last_rank,last_due,last_seq)>(NEW.rank,NEW.due,NEW.seq);

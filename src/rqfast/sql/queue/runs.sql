@@ -19,9 +19,6 @@ AND (
 -- The messages in the run of group {x}, as k and n.
 {places} k LEFT JOIN {notes} n ON n.seq=k.seq WHERE {x}.newest IS NOT NULL AND k.group_id={x}.group_id AND {in_run({x})}
 
--- fragment: first_in_run
-(SELECT k.seq FROM {run_of({x})} ORDER BY k.rank,k.due,k.seq LIMIT 1)
-
 -- fragment: of_claim
 -- True if the token {x} belongs to the claim, which means that it begins with :token. Only digits follow, and a colon
 -- sorts just after them.
@@ -81,9 +78,15 @@ WHERE g.lease_end IS NOT NULL AND {of_claim(g.token)}
     AND NOT EXISTS(SELECT 1 FROM {queued} WHERE {has_seq(j.key+0)} AND {is_acks_lease})
 )}
 
+-- fragment: place_of
+-- The group, rank, due time and seq of the message with the seq {x}.
+(SELECT group_id FROM {messages} WHERE seq={x}),(SELECT rank FROM {messages} WHERE seq={x})
+,(SELECT {due_of(m)} FROM {messages} m WHERE seq={x}),{x}
+
 -- name: run_ack_delete
+-- parameters: seqs, lane
 -- Takes the place of ack_delete if the client does not know that.
-INSERT INTO {removing_first} {accepted_acks} ORDER BY key
+INSERT INTO {removing_first} SELECT {place_of(value)} FROM {accepted_acks} ORDER BY key
 
 -- name: run_ack_order
 -- parameters: seqs, lane
@@ -99,17 +102,19 @@ UPDATE {lane} SET lost_a=(
 )
 WHERE lane=:lane
 
+-- name: run_settle_verdict
+-- parameters: rows, lane
+-- Takes the place of settle_verdict if any row belongs to a run.
+{save_lost_others({covers})}
+
 -- name: run_cut
 -- parameters: rows, lane
 -- If a message goes back to the queue, so does the rest of its run.
-INSERT INTO {cutting}
-SELECT value->>{settle.group},(SELECT rank FROM {messages} WHERE seq=value->>{settle.seq})
-    ,(SELECT {due_of(m)} FROM {messages} m WHERE seq=value->>{settle.seq}),value->>{settle.seq}
-FROM {accepted} AND {goes_back}
+INSERT INTO {cutting} SELECT {place_of(value->>{settle.seq})} FROM {accepted} AND {goes_back}
 
 -- fragment: advance
 -- What to set when the run of group {x} may have lost messages.
-leased={first_in_run({x})},is_whole=0
+leased=iif({lease_is_empty},(SELECT k.seq FROM {run_of({x})} ORDER BY k.rank,k.due,k.seq LIMIT 1),leased),is_whole=0
 
 -- name: run_advance
 -- Before groups_free.

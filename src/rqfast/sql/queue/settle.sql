@@ -8,12 +8,12 @@
 --
 -- parameters: rows, lane
 
+-- fragment: is_rows_lease
+token=j.value->>{lease.token} AND group_id=j.value->>{lease.group}
+
 -- fragment: covers
--- True if a lease with the token and the group of row j covers its message.
-EXISTS(
-    SELECT 1 FROM {queued}
-    WHERE {has_seq(j.value->>{lease.seq})} AND token=j.value->>{lease.token} AND group_id=j.value->>{lease.group}
-)
+-- True if the lease of row j covers its message.
+EXISTS(SELECT 1 FROM {queued} WHERE {has_seq(j.value->>{lease.seq})} AND {is_rows_lease})
 
 -- fragment: lost_acks
 (SELECT value FROM json_each({noted(lost_a)}))
@@ -40,19 +40,23 @@ group_id=j.value AND token=holder.key  -- The claims of a batch share a token.
 
 -- fragment: accepted_acks
 -- parameters: seqs, lane
-SELECT value FROM json_each(:seqs) WHERE key NOT IN {lost_acks}
+json_each(:seqs) WHERE key NOT IN {lost_acks}
 
 -- name: ack_delete
-INSERT OR FAIL INTO {removing} {accepted_acks}
+INSERT OR FAIL INTO {removing} SELECT value FROM {accepted_acks}
 
--- name: settle_verdict
+-- fragment: save_lost_others
+-- {x} is true if row j has the lease of its message.
 UPDATE {lane} SET lost_n=(
     SELECT json_group_array(j.key) FROM json_each(:rows) j
-    WHERE NOT {covers} OR j.value->>{settle.op}={EXTEND} AND EXISTS(
+    WHERE NOT {x} OR j.value->>{settle.op}={EXTEND} AND EXISTS(
         SELECT 1 FROM {unextendable} WHERE group_id=j.value->>{settle.group}
     )
 )
 WHERE lane=:lane
+
+-- name: settle_verdict
+{save_lost_others(EXISTS(SELECT 1 FROM {groups} WHERE leased=j.value->>{lease.seq} AND {is_rows_lease}))}
 
 -- fragment: accepted
 -- The rows j whose lease is not lost.
