@@ -39,6 +39,8 @@ COMPOSED: dict[str, set[str]] = {
     "migrations/old_tables.py": {"table", "','.join(names)", "',OLD.'.join(names)"},
     # The user's own checked query, and constants for each of its columns.
     "sql/exact_rows.py": {"query", "query[:at]", "query[at:]", "_ROWS", "names", "values", "texts"},
+    # The view of a procedure, from the header in its .sql file.
+    "sql/loader.py": {"create", "name", "','.join(columns)", "','.join('0' * len(columns))"},
     "sql/task_results.py": {"messages", "places"},  # the names of the queue's tables
     "devserver/clock.py": {"name", "','.join('?' * len(given))"},  # one of its own functions
     "devserver/database.py": {"synchronous"},  # OFF or NORMAL

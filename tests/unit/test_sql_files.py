@@ -63,6 +63,14 @@ def test_the_parameters_of_a_file_are_a_default() -> None:
     assert render("-- parameters: b\n:b", "-- parameters: a, b") == "?1"
 
 
+def test_a_procedure_gets_its_view() -> None:
+    files = SqlFiles({"a.sql": "-- name: adding_do\n-- arguments: a, b\nCREATE TRIGGER {adding_do}"})
+    assert list(files.templates("a.sql").items()) == [
+        ("adding", "CREATE VIEW {adding}(a,b) AS SELECT 0,0 WHERE 0"),
+        ("adding_do", "CREATE TRIGGER {adding_do}"),
+    ]
+
+
 def test_headers_end_at_the_first_other_line() -> None:
     files = SqlFiles({"a.sql": "-- name: one\n-- since: 3\n-- needed if: a\n-- needed if: OR b\n-- Why.\n-- no: c\nX"})
     assert files.blocks("a.sql")["one"].headers == {"since": "3", "needed if": "a OR b"}

@@ -72,8 +72,17 @@ def _parse(file: str, text: str) -> list[Block]:
             headers[header[1]] = f"{headers.get(header[1], '')} {header[2]}".strip()
         if shared and kind == "name":
             headers.setdefault("parameters", shared[1])
-        blocks.append(Block(file, kind, name, headers, _one_line(body)))
+        block = Block(file, kind, name, headers, _one_line(body))
+        blocks += [_view_of(block), block] if "arguments" in headers else [block]
     return blocks
+
+
+def _view_of(trigger: Block) -> Block:
+    """Return the empty view through which a procedure is called. The trigger NAME_do has the view NAME."""
+    name, columns = trigger.name.removesuffix("_do"), _items(trigger.headers["arguments"])
+    create = "CREATE VIEW IF NOT EXISTS" if " IF NOT EXISTS " in trigger.text else "CREATE VIEW"
+    text = f"{create} {{{name}}}({','.join(columns)}) AS SELECT {','.join('0' * len(columns))} WHERE 0"
+    return trigger._replace(name=name, headers={}, text=text)
 
 
 def _shorten(block: Block) -> str:

@@ -1,6 +1,6 @@
 -- The views of one queue. Creating a queue runs these statements after those of schema.sql.
 --
--- A view with an INSTEAD OF trigger is a procedure. Each inserted row is a call, and its columns are the arguments.
+-- A trigger with the header `arguments` is a procedure. The loader adds its view, and each inserted row is a call.
 -- A procedure finds each row by its key. With a join or a list of seqs, SQLite scans the messages if old statistics say
 -- that they are few. For the same reason, views read a message with subqueries.
 
@@ -74,12 +74,10 @@ SELECT group_id FROM {groups} g WHERE lease_end<{t} AND ({live({t})} OR EXISTS(S
 -- What a claim returns of each group that it has just leased, apart from the event and its time.
 CREATE VIEW {claimed}(until,token,fields,head,r) AS SELECT ready_at,token,{head_json},head,g.rowid {blocked_heads}
 
--- name: delivering
--- rqlite returns the rows of a write only for RETURNING. Inserting into this view returns rows and stores nothing.
-CREATE VIEW {delivering}(fields,head,r) AS SELECT 0,0,0 WHERE 0
-
 -- name: delivering_do
--- Skip a head that somebody has deleted by hand.
+-- arguments: fields, head, r
+-- rqlite returns the rows of a write only for RETURNING. Inserting into this view returns rows and stores nothing.
+-- It skips a head that somebody has deleted by hand.
 CREATE TRIGGER {delivering_do} INSTEAD OF INSERT ON {delivering} BEGIN
     SELECT RAISE(IGNORE) WHERE NEW.fields IS NULL;
 END
@@ -107,18 +105,14 @@ SELECT rowid,(
 )
 FROM {groups} g
 
--- name: removing
-CREATE VIEW {removing}(seq) AS SELECT 0 WHERE 0
-
 -- name: removing_do
+-- arguments: seq
 CREATE TRIGGER {removing_do} INSTEAD OF INSERT ON {removing} BEGIN
     DELETE FROM {messages} WHERE seq=NEW.seq;
 END
 
--- name: removing_first
-CREATE VIEW {removing_first}(group_id,rank,due,seq) AS SELECT 0,0,0,0 WHERE 0
-
 -- name: removing_first_do
+-- arguments: group_id, rank, due, seq
 -- Delete a message if it is the first of its lease, and find the next one.
 CREATE TRIGGER {removing_first_do} INSTEAD OF INSERT ON {removing_first} BEGIN
     DELETE FROM {messages} WHERE seq=NEW.seq AND NEW.seq=(SELECT leased FROM {groups} WHERE group_id=NEW.group_id);
@@ -130,10 +124,8 @@ END
 -- fragment: is_behind
 (k.rank,k.due,k.seq)>(+NEW.rank,+NEW.due,+NEW.seq)
 
--- name: burying
-CREATE VIEW {burying}(seq,reason,error) AS SELECT 0,0,0 WHERE 0
-
 -- name: burying_do
+-- arguments: seq, reason, error
 -- Move a message to the dead letters, with everything that a redrive needs.
 CREATE TRIGGER {burying_do} INSTEAD OF INSERT ON {burying} BEGIN
     INSERT INTO {dead}({fields()},attempts,due,priority,reason,error,died_at)
@@ -143,10 +135,8 @@ CREATE TRIGGER {burying_do} INSTEAD OF INSERT ON {burying} BEGIN
     DELETE FROM {messages} WHERE seq=NEW.seq;
 END
 
--- name: cutting
-CREATE VIEW {cutting}(group_id,rank,due,seq) AS SELECT 0,0,0,0 WHERE 0
-
 -- name: cutting_do
+-- arguments: group_id, rank, due, seq
 -- Let a run end at this place. The messages behind it wait again, and their attempt does not count.
 CREATE TRIGGER {cutting_do} INSTEAD OF INSERT ON {cutting} BEGIN
     UPDATE {notes} SET started=nullif(started,attempts+1),parked_until=NULL WHERE seq IN (
@@ -157,14 +147,10 @@ CREATE TRIGGER {cutting_do} INSTEAD OF INSERT ON {cutting} BEGIN
     WHERE group_id=NEW.group_id AND (last_rank,last_due,last_seq)>(NEW.rank,NEW.due,NEW.seq);
 END
 
--- name: giving_back
--- `is_held` is 0 for a message that has already gone back with an earlier one of its run.
-CREATE VIEW {giving_back}(t,seq,group_id,is_held,action,seconds,error,uncounted,unused) AS
-SELECT 0,0,0,0,0,0,0,0,0 WHERE 0
-
 -- name: giving_back_do
+-- arguments: t, seq, group_id, is_held, action, seconds, error, uncounted, unused
 -- given: t
--- Return a leased message to the queue.
+-- Return a leased message to the queue. `is_held` is 0 if it has already gone back with an earlier one of its run.
 --   NACK     frees it at its place.
 --   PARK     keeps its place, and blocks the group for some seconds. This is a nack with a delay.
 --   DEFER    frees it and makes it due later, so other messages of the group go first.
@@ -191,18 +177,14 @@ END
 -- fragment: counts
 (:action<>{UNCLAIM} AND :uncounted IS NULL)
 
--- name: renewing
-CREATE VIEW {renewing}(group_id,until) AS SELECT 0,0 WHERE 0
-
 -- name: renewing_do
+-- arguments: group_id, until
 CREATE TRIGGER {renewing_do} INSTEAD OF INSERT ON {renewing} BEGIN
     UPDATE {groups} SET {renew(NEW.until)} WHERE group_id=NEW.group_id;
 END
 
--- name: refreshing
-CREATE VIEW {refreshing}(group_id) AS SELECT 0 WHERE 0
-
 -- name: refreshing_do
+-- arguments: group_id
 -- Bring a group's row up to date after an operating call. That may have deleted messages of a lease that has ended.
 CREATE TRIGGER {refreshing_do} INSTEAD OF INSERT ON {refreshing} BEGIN
     UPDATE {groups} SET {advance({groups})} WHERE group_id=NEW.group_id AND newest IS NOT NULL;
@@ -210,10 +192,8 @@ CREATE TRIGGER {refreshing_do} INSTEAD OF INSERT ON {refreshing} BEGIN
     UPDATE {groups} SET {refresh({groups})} WHERE group_id=NEW.group_id;
 END
 
--- name: refunding
-CREATE VIEW {refunding}(prefix,at,count) AS SELECT 0,0,0 WHERE 0
-
 -- name: refunding_do
+-- arguments: prefix, at, count
 -- Remove some claims of one moment from the log of a rate. The later ones move up, so that the numbers have no gap.
 CREATE TRIGGER {refunding_do} INSTEAD OF INSERT ON {refunding}
 WHEN NEW.count<=(SELECT count(*) FROM {limit_claims} WHERE prefix=NEW.prefix AND at=NEW.at)
@@ -223,32 +203,25 @@ BEGIN
     UPDATE {limit_claims} SET number=number-NEW.count WHERE prefix=NEW.prefix AND at>NEW.at;
 END
 
--- name: storing
-CREATE VIEW {storing}(lane,t,"key",value,event) AS SELECT 0,0,0,0,0 WHERE 0
-
 -- name: storing_do
+-- arguments: lane, t, "key", value, event
 -- given: t
 -- Publish one message whose event came apart from its row, see queue/large.sql.
 CREATE TRIGGER {storing_do} INSTEAD OF INSERT ON {storing} WHEN {stored(NEW.)} BEGIN
     INSERT INTO {messages}({full_columns}) VALUES({full_row(NEW.)},NEW.event);
 END
 
--- name: offered
--- `lifetime` is the seconds from the due time to the expiry.
-CREATE VIEW {offered}({full_columns},lifetime,if_waiting,dedup_id) AS SELECT 0,0,0,0,0,0,0,0,0,0,0 WHERE 0
-
 -- name: offered_do
--- Publish one message, see queue/if_waiting.sql.
+-- arguments: seq, group_id, rank, due, published_at, "key", headers, event, lifetime, if_waiting, dedup_id
+-- Publish one message, see queue/if_waiting.sql. `lifetime` is the seconds from the due time to the expiry.
 CREATE TRIGGER {offered_do} INSTEAD OF INSERT ON {offered} BEGIN
     {find_waiting};
     {end_expired_lease};
     {store_or_merge};
 END
 
--- name: moving
-CREATE VIEW {moving}(seq,group_id,rank,due,delay) AS SELECT 0,0,0,0,0 WHERE 0
-
 -- name: moving_do
+-- arguments: seq, group_id, rank, due, delay
 -- Correct the place of a message that the same transaction has published, see operate/tasks.sql.
 CREATE TRIGGER {moving_do} INSTEAD OF INSERT ON {moving} BEGIN
     UPDATE {places} SET rank=NEW.rank,due=NEW.due WHERE {has_seq(NEW.seq)};
@@ -257,23 +230,18 @@ CREATE TRIGGER {moving_do} INSTEAD OF INSERT ON {moving} BEGIN
     UPDATE {groups} SET {refresh({groups})} WHERE group_id=NEW.group_id;
 END
 
--- name: publishing
--- This view and the next four belong to queue/stored.sql.
-CREATE VIEW {publishing}(lane,number,t,group_id,priority) AS SELECT 0,0,0,0,0 WHERE 0
-
 -- name: publishing_do
+-- arguments: lane, number, t, group_id, priority
 -- given: t
--- All that a plain publish does after it has inserted its message.
+-- All that a plain publish does after it has inserted its message. This and the next four belong to queue/stored.sql.
 CREATE TRIGGER {publishing_do} INSTEAD OF INSERT ON {publishing} BEGIN
     REPLACE INTO {lane}(lane,n,at,base) VALUES(:lane,{next_number},{t},(SELECT max(seq) FROM {messages})-1);
     UPDATE {state} SET t={t};
     {add_group};
 END
 
--- name: acking
-CREATE VIEW {acking}(lane,number,t,seq,token,group_id,turns) AS SELECT 0,0,0,0,0,0,0 WHERE 0
-
 -- name: acking_do
+-- arguments: lane, number, t, seq, token, group_id, turns
 -- given: t
 -- Begin a request, and ack one message.
 CREATE TRIGGER {acking_do} INSTEAD OF INSERT ON {acking} BEGIN
@@ -284,10 +252,8 @@ CREATE TRIGGER {acking_do} INSTEAD OF INSERT ON {acking} BEGIN
     DELETE FROM {groups} WHERE group_id=:group_id AND ready_at={EMPTY};
 END
 
--- name: leasing
-CREATE VIEW {leasing}(t,token,visibility,r) AS SELECT 0,0,0,0 WHERE 0
-
 -- name: leasing_do
+-- arguments: t, token, visibility, r
 -- given: t
 -- Claim the group with the rowid r, if any. A limit may refuse it.
 CREATE TRIGGER {leasing_do} INSTEAD OF INSERT ON {leasing} BEGIN
@@ -306,40 +272,32 @@ CREATE VIEW {stored_head}(until,holder,v) AS SELECT ready_at,token,{head_json({a
 -- fragment: and_event
 ,CAST(event AS TEXT),{exact_time(published_at)}
 
--- name: claiming
--- This view and the next five belong to queue/lone.sql.
-CREATE VIEW {claiming}(lane,number,t,new_token,visibility) AS SELECT 0,0,0,0,0 WHERE 0
-
 -- name: claiming_do
+-- arguments: lane, number, t, new_token, visibility
 -- given: t
+-- This procedure and the rest belong to queue/lone.sql.
 CREATE TRIGGER {claiming_do} INSTEAD OF INSERT ON {claiming} BEGIN
     REPLACE INTO {lane}(lane,n,at) VALUES(:lane,{next_number},{t});
     {lease_first};
 END
 
--- name: finishing
-CREATE VIEW {finishing}(lane,number,t,seq,token,group_id) AS SELECT 0,0,0,0,0,0 WHERE 0
-
 -- name: finishing_do
+-- arguments: lane, number, t, seq, token, group_id
 -- given: t
 CREATE TRIGGER {finishing_do} INSTEAD OF INSERT ON {finishing} BEGIN
     {finish_message};
 END
 
--- name: continuing
-CREATE VIEW {continuing}(lane,number,t,seq,token,group_id,new_token,visibility) AS SELECT 0,0,0,0,0,0,0,0 WHERE 0
-
 -- name: continuing_do
+-- arguments: lane, number, t, seq, token, group_id, new_token, visibility
 -- given: t
 CREATE TRIGGER {continuing_do} INSTEAD OF INSERT ON {continuing} BEGIN
     {finish_message};
     {lease_first};
 END
 
--- name: nacking
-CREATE VIEW {nacking}(lane,number,t,seq,token,group_id,seconds) AS SELECT 0,0,0,0,0,0,0 WHERE 0
-
 -- name: nacking_do
+-- arguments: lane, number, t, seq, token, group_id, seconds
 -- given: t
 CREATE TRIGGER {nacking_do} INSTEAD OF INSERT ON {nacking} BEGIN
     REPLACE INTO {lane}(lane,n,at,lost_n) VALUES(:lane,{next_number},{t},'[]');
@@ -348,10 +306,8 @@ CREATE TRIGGER {nacking_do} INSTEAD OF INSERT ON {nacking} BEGIN
     UPDATE {groups} SET {no_lease},ready_at=iif(paused,{PAUSED},{unleased_ready_at({groups})}) WHERE group_id=:group_id;
 END
 
--- name: extending
-CREATE VIEW {extending}(lane,number,t,seq,token,group_id,seconds) AS SELECT 0,0,0,0,0,0,0 WHERE 0
-
 -- name: extending_do
+-- arguments: lane, number, t, seq, token, group_id, seconds
 -- given: t
 -- Extend a live lease.
 CREATE TRIGGER {extending_do} INSTEAD OF INSERT ON {extending} BEGIN

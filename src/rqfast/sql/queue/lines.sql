@@ -96,12 +96,10 @@ FROM {limits} l INDEXED BY {l_again}
 WHERE l.again={PICKED} AND NOT EXISTS(SELECT 1 FROM {ahead})
 ORDER BY l.prefix DESC
 
--- name: opening
--- A procedure, so that each line can have a LIMIT of its own.
-CREATE VIEW IF NOT EXISTS {opening}(prefix,upto,places,wanted,wider) AS SELECT 0,0,0,0,0 WHERE 0
-
 -- name: opening_do
+-- arguments: prefix, upto, places, wanted, wider
 -- needed if: EXISTS(SELECT 1 FROM sqlite_master WHERE name='{opening}')
+-- A procedure, so that each line can have a LIMIT of its own.
 -- Let groups leave a line. If they are more than there are places, limit_claim refuses the late ones.
 CREATE TRIGGER IF NOT EXISTS {opening_do} INSTEAD OF INSERT ON {opening}
 BEGIN
@@ -120,10 +118,8 @@ BEGIN
     SELECT r,NEW.wider,NULL FROM asks;
 END
 
--- name: leaving
-CREATE VIEW IF NOT EXISTS {leaving}(r,wider,asked) AS SELECT 0,0,0 WHERE 0
-
 -- name: leaving_do
+-- arguments: r, wider, asked
 -- needed if: EXISTS(SELECT 1 FROM sqlite_master WHERE name='{leaving}')
 -- Move the group with the rowid r to the next wider line. If there is none, it becomes claimable.
 CREATE TRIGGER IF NOT EXISTS {leaving_do} INSTEAD OF INSERT ON {leaving}
