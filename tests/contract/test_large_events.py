@@ -199,3 +199,9 @@ def test_a_damaged_event_cannot_be_decoded_but_can_be_listed(q, zstd, damage):
 def test_the_option_is_a_boolean():
     with pytest.raises(ConfigError, match="compress must be True or False"):
         rqfast.connect(":memory:", compress="zstd")
+
+
+def test_an_empty_event_is_not_taken_for_a_large_one(q):
+    view = q.open()
+    view.publish_many([rqfast.Message("g", one, key="k") for one in (orjson.Fragment(b""), "x" * 40_000)], atomic=True)
+    assert [len(one.raw) for one in view.peek("g")] == [0, 40_002]

@@ -33,7 +33,7 @@ cdef list _bound_messages(list calls):
 
 
 cdef list _take_large_events(list rows):
-    # Replace rows with large events by rows with empty ones. Return the pairs for each publish_bound_rows.
+    # Replace rows with large events by rows without one. Return the pairs for each publish_bound_rows.
     cdef Py_ssize_t at, size = 0
     cdef list values = []
     for at in range(len(rows)):
@@ -45,7 +45,7 @@ cdef list _take_large_events(list rows):
         return []
     for pair in range(0, len(values), 2):
         at = values[pair]
-        rows[at] = _with_field(rows[at], PUBLISHED_EVENT, "")
+        rows[at] = _with_field(rows[at], PUBLISHED_EVENT, None)
         values[pair] = _json((at, rows[at]))
     return _in_statements(values)
 

@@ -126,7 +126,7 @@ coalesce(
 token=NULL,lease_end=NULL,leased=NULL,newest=NULL
 
 -- fragment: free
--- The same when its lease is settled.
+-- What to set in group {x} when its lease is settled.
 {no_lease},{new_head({x})},ready_at=iif(paused,{PAUSED},{unleased_ready_at({x})})
 
 -- fragment: interrupt

@@ -60,9 +60,9 @@ seq,group_id,rank,due,published_at,"key",headers,event
 
 -- name: publish_full
 -- parameters: rows, lane
--- Store messages with options. A row with an empty event is left to publish_bound_rows.
+-- Store messages with options. A row without an event is left to publish_bound_rows.
 INSERT INTO {messages}({full_columns})
-SELECT {full_row},value->>{publish.event} FROM json_each(:rows) WHERE value->>{publish.event}<>'' AND {stored}
+SELECT {full_row},value->>{publish.event} FROM json_each(:rows) WHERE value->>{publish.event} NOTNULL AND {stored}
 
 -- name: publish_expires
 -- parameters: rows, lane

@@ -85,7 +85,7 @@ WHERE g.lease_end IS NOT NULL AND {of_claim(g.token)}
 
 -- name: run_ack_delete
 -- parameters: seqs, lane
--- Takes the place of ack_delete if the client does not know that.
+-- Takes the place of ack_delete if the acks of a run may be out of order.
 INSERT INTO {removing_first} SELECT {place_of(value)} FROM {accepted_acks} ORDER BY key
 
 -- name: run_ack_order
